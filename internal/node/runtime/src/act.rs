@@ -1,6 +1,7 @@
-//! Carries out one step of a plan on the engine.
+//! Executes one step of a plan against the container engine.
 //!
-//! Every step ends in bounded time. Whether it succeeds, fails or is cut short, the next plan can continue from what it leaves behind.
+//! Every step has a timeout. Whether it succeeds, fails or is interrupted, the next plan can continue from the state
+//! that it leaves.
 
 mod create;
 mod error;
@@ -32,10 +33,11 @@ pub(crate) use error::StepError;
 use error::{denied_step, docker_problem, step_error};
 pub(crate) use job::{Job, Target};
 
-/// Longest time of a whole step, without a container's stop grace. The limits of its single calls add up to far more than a user waits.
+/// Timeout for an entire step, excluding the container's stop grace period. The timeouts of its individual calls add up
+/// to far longer than a user would wait.
 const STEP_LIMIT: Duration = Duration::from_secs(180);
 
-/// Longest time for fetching and unpacking the files of a replica, which may include the data of `--copy-data`.
+/// Timeout for fetching and unpacking a replica's files, which may include data from `--copy-data`.
 const FILES_LIMIT: Duration = Duration::from_hours(1);
 
 /// The result of inspecting a container. Of two results, the one with the higher `sequence` is newer.
@@ -47,7 +49,7 @@ pub(crate) struct Inspection {
     pub(crate) found: Option<Container>,
 }
 
-/// How a step ended.
+/// The result of a step.
 #[derive(Debug)]
 pub(crate) struct Outcome {
     pub(crate) id: ReplicaId,
@@ -67,13 +69,13 @@ pub(crate) struct StepRunner {
     pub(crate) logs: Arc<dyn StoredLogs>,
     pub(crate) withdraw_limit: Duration,
     pub(crate) probe_port: PortProbe,
-    /// Limits how many containers are created or started at a time: more would only compete for the disk.
+    /// Limits concurrent container creations and starts, because more would only compete for disk I/O.
     pub(crate) starts: Semaphore,
     pub(crate) progress: ProgressTable,
     pub(crate) stats: Arc<Stats>,
-    /// Number of the next inspection or listing.
+    /// Sequence number of the next inspection or listing.
     pub(crate) sequence: AtomicU64,
-    /// Paths that every deployment may bind here.
+    /// Host paths that any deployment may bind mount on this node.
     pub(crate) allowed_binds: BTreeSet<String>,
 }
 
@@ -109,7 +111,7 @@ impl StepRunner {
             | Step::Withdraw { .. } => STEP_LIMIT,
         };
         let provided = Box::pin(self.provide_files(&job)).await;
-        // The limit does not include the wait for a turn, which is long when many replicas start on a slow engine.
+        // The timeout excludes the wait for a permit, which is long when many replicas start on a slow Docker daemon.
         let turn = match &job.step {
             Step::Create | Step::Start { .. } => self.starts.acquire().await.ok(),
             Step::Pull
@@ -169,7 +171,8 @@ impl StepRunner {
         })??)
     }
 
-    /// A container whose hook fails is killed, so that it does not serve half prepared.
+    /// Runs the `post_start` hooks. If one fails, kills the container so that it does not serve requests while partly
+    /// initialized.
     async fn run_post_start(&self, job: &Job, container: &str) -> Result<(), StepError> {
         let Some(target) = &job.target else { return Ok(()) };
         let spec = self.clear_spec(target)?;
@@ -178,12 +181,12 @@ impl StepRunner {
         let Err(failure) = hooks::run(&*self.engine, container, "post_start", commands, HOOKS_LIMIT).await else {
             return Ok(());
         };
-        // The kill fails when the container has ended by itself.
+        // The kill fails if the container has already exited.
         drop(self.engine.kill(container, "SIGKILL").await);
         Err(UserError::from(failure).into())
     }
 
-    /// A hook that fails does not keep the container from being stopped.
+    /// Drains traffic and runs the `pre_stop` hooks. A failed hook does not prevent the stop.
     async fn prepare_stop(&self, job: &Job, container: &str) {
         self.drain_traffic(job, container).await;
         if let Err(error) = hooks::run(&*self.engine, container, "pre_stop", &job.pre_stop, HOOKS_LIMIT).await {
@@ -194,7 +197,7 @@ impl StepRunner {
 
     async fn carry_out(&self, job: &Job, touched: &mut Vec<String>) -> Result<(), StepError> {
         match &job.step {
-            // The reconciler does these itself.
+            // The reconciler executes these steps itself.
             Step::Pull | Step::Withdraw { .. } => Ok(()),
             Step::Create => self.create(job, touched).await,
             Step::Rename { container, name } => {
@@ -203,9 +206,10 @@ impl StepRunner {
             }
             Step::Start { container, .. } => {
                 touched.push(container.clone());
-                // After a boot the firewall is gone, and a user may have removed the networks.
+                // A reboot clears the firewall rules, and a user may have removed the networks.
                 self.prepare_networks(job).await?;
-                // A node without a leader must still start its containers. It reports their data when it has one.
+                // A node without a leader must still start its containers. It reports their data once there is a
+                // leader.
                 if let Err(error) = self.report_holding(job, true).await {
                     tracing::debug!(replica = %job.id, %error, "its anonymous volumes are not recorded yet");
                 }
@@ -222,7 +226,7 @@ impl StepRunner {
                 count(&self.stats.container_stops);
                 Ok(())
             }
-            // Requests in flight are cut off: the right to run the container is over.
+            // In-flight requests are not drained, because this node is no longer allowed to run the container.
             Step::Fence { container, grace } => {
                 touched.push(container.clone());
                 self.engine.stop(container, *grace).await.map_err(|error| step_error(job, &error))?;
@@ -234,7 +238,7 @@ impl StepRunner {
                 self.prepare_stop(job, container).await;
                 self.engine.stop(container, *grace).await.map_err(|error| step_error(job, &error))?;
                 self.logs.read_to_end(container).await;
-                // The container is the last thing that knows whose the data is.
+                // Record the owner of the data first: only the container's labels identify it.
                 self.report_holding(job, false).await.map_err(|error| StepError::Denied(error.message))?;
                 self.engine.remove(container, &job.kept_volumes).await.map_err(|error| step_error(job, &error))?;
                 count(&self.stats.container_stops);
@@ -249,8 +253,8 @@ impl StepRunner {
         self.files.report_holding(&holding).await
     }
 
-    /// Checks that an exclusive replica may be started now; any other replica may. The start must follow at once, because the right may
-    /// end soon.
+    /// Checks that an exclusive replica may start now. Other replicas always may. The start must follow immediately,
+    /// because the permission may expire soon.
     async fn confirm_right(&self, job: &Job) -> Result<(), StartDenied> {
         let Some((target, service)) = job.target.as_ref().zip(job.service()) else { return Ok(()) };
         if !service.exclusive {

@@ -1,10 +1,11 @@
-//! Carries a replica's anonymous volumes over when its container is replaced.
+//! Preserves a replica's anonymous volumes when its container is replaced.
 //!
-//! An anonymous volume has no name in the spec, or is declared by the image. A later container mounts it by the engine's name, as
-//! [`MountSource::TakenOver`].
+//! An anonymous volume has no name in the spec, or is declared by the image. The next container mounts it by the name
+//! that Docker generated, as [`MountSource::TakenOver`].
 //!
-//! From feature level 7 on it has a record, and outlives its containers. Below, the runtime deletes it with the last container that has it.
-//! If a newer image declares its volume at another path, a label on the container then remembers the old one for a rollback.
+//! From feature level 7, such a volume has a record and outlives its containers. Below that level, the runtime deletes
+//! it with the last container that references it. If a newer image declares its volume at another path, a container
+//! label then tracks the old volume for rollback.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,8 +13,9 @@ use jaco_types::{is_random_name, label};
 
 use crate::engine::{FileSystems, MountSource, NewContainer, NewMount};
 
-/// Mounts the anonymous `volumes` of the previous container, given by their path, in the new one: where its spec has an anonymous volume,
-/// and where its image declares a volume and the spec mounts nothing else. Returns the rest.
+/// Mounts the previous container's anonymous `volumes`, keyed by mount path, in the new container. A volume is mounted
+/// where the spec has an anonymous volume, or where the image declares one and the spec mounts nothing else. Returns
+/// the remaining volumes.
 pub(crate) fn take_over<'a>(
     body: &mut NewContainer,
     declared: &[String],
@@ -39,9 +41,9 @@ pub(crate) fn take_over<'a>(
     unmounted
 }
 
-/// Lets a label on the new container remember volumes that it does not mount.
+/// Records the volumes that the new container does not mount in one of its labels.
 pub(crate) fn remember(body: &mut NewContainer, mut unmounted: BTreeMap<&String, &String>) {
-    // A line break in a path would add a line to the label, which could name any volume of the engine.
+    // A newline in a path would inject a line into the label, which could name any Docker volume.
     unmounted.retain(|target, _| !target.contains(char::is_control));
     if !unmounted.is_empty() {
         let lines: Vec<String> = unmounted.into_iter().map(|(target, volume)| format!("{volume} {target}")).collect();
@@ -49,15 +51,15 @@ pub(crate) fn remember(body: &mut NewContainer, mut unmounted: BTreeMap<&String,
     }
 }
 
-/// The volumes that a container remembers and does not mount, by their path in an earlier container.
+/// Returns the volumes that a container tracks but does not mount, by their mount path in an earlier container.
 pub(crate) fn left_volumes(labels: &BTreeMap<String, String>) -> BTreeMap<String, String> {
     let lines = labels.get(label::LEFT_VOLUMES).into_iter().flat_map(|text| text.lines());
-    // These volumes are deleted with the container, so a named volume must never be among them, even if the label names one.
+    // These volumes are deleted with the container, so never include a named volume, even if the label lists one.
     let volumes = lines.filter_map(|line| line.split_once(' ')).filter(|(volume, _)| is_random_name(volume));
     volumes.map(|(volume, target)| (target.to_owned(), volume.to_owned())).collect()
 }
 
-/// A path as it is compared, without a slash at its end: images also declare `/data/`.
+/// Normalizes a path for comparison by removing trailing slashes, because images also declare `/data/`.
 fn plain(path: &str) -> &str {
     path.trim_end_matches('/')
 }

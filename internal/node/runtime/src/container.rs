@@ -1,14 +1,15 @@
-//! Builds the engine's create request from a replica's spec. Pure: equal input gives an equal request on every node.
+//! Builds the container create request from a replica's spec. Pure: the same input produces the same request on every
+//! node.
 //!
-//! Every field of [`ContainerSpec`] is mapped here or in [`host`]. A field that the engine's API version does not know is left out
-//! and named in [`CreateRequest::left_out`], so that no field is dropped silently. Differences by API version (from the engine's
-//! own version history):
+//! Every field of [`ContainerSpec`] is mapped here or in [`host`]. A field that the Docker API version does not support
+//! is omitted and listed in [`CreateRequest::left_out`], so no field is dropped silently. The API versions differ as
+//! follows, according to Docker's API version history:
 //!
 //! | API below | difference |
 //! |---|---|
-//! | 1.43 | `annotations` are unknown |
-//! | 1.44 | `healthcheck.start_interval` is unknown; a container is created in one network and connected to the others before its start |
-//! | 1.45 | `subpath` of a volume is unknown |
+//! | 1.43 | `annotations` are unsupported |
+//! | 1.44 | `healthcheck.start_interval` is unsupported; a container is created in one network and connected to the others before it starts |
+//! | 1.45 | the volume option `subpath` is unsupported |
 
 mod host;
 pub(crate) mod sandbox;
@@ -29,57 +30,57 @@ use crate::engine::{ApiVersion, Endpoint, HealthCheck, NewContainer};
 use crate::network::Addressing;
 use crate::probe::ProbeLabel;
 
-/// Stop grace of a container whose spec sets none: the engine's own default.
+/// The stop grace period if the spec sets none. Matches Docker's default.
 pub const DEFAULT_GRACE: Duration = Duration::from_secs(10);
 /// The first API version with container annotations.
 const ANNOTATIONS: ApiVersion = ApiVersion(1, 43);
-/// The first API version with a start interval of health checks, and with several networks at the creation.
+/// The first API version that supports a health check start interval, and multiple networks at creation.
 const START_INTERVAL: ApiVersion = ApiVersion(1, 44);
 const SEVERAL_NETWORKS: ApiVersion = ApiVersion(1, 44);
-/// The first API version with paths inside volumes.
+/// The first API version that supports volume subpaths.
 const SUBPATH: ApiVersion = ApiVersion(1, 45);
-/// Variable that tells an exclusive container its epoch.
+/// The environment variable that passes the epoch to an exclusive container.
 const EPOCH_VARIABLE: &str = "JACO_EPOCH";
 
-/// Everything that a create request is built from.
+/// The inputs of a create request.
 #[derive(Debug, Clone, Copy)]
 pub struct CreateInput<'a> {
-    /// Id of the cluster.
+    /// The cluster ID.
     pub cluster_id: &'a str,
     /// The replica.
     pub desired: &'a ReplicaDesired,
-    /// Log index of its desired record.
+    /// The Raft log index of the replica's desired record.
     pub raft_index: u64,
-    /// Its deployment, at the replica's revision.
+    /// The deployment spec at the replica's revision.
     pub deployment: &'a DeploymentSpec,
-    /// Its service in that deployment.
+    /// The replica's service in that spec.
     pub service: &'a ServiceSpec,
-    /// Epoch of its slot, for an exclusive replica.
+    /// The slot epoch of an exclusive replica.
     pub epoch: Option<u64>,
-    /// Engine ids of the containers on this node that a `service:<name>` reference stands for.
+    /// IDs of the containers on this node that `service:<name>` references resolve to.
     pub peers: &'a BTreeMap<ServiceName, String>,
-    /// Its addresses and its resolver.
+    /// The container's IP addresses and DNS resolver.
     pub addressing: &'a Addressing,
     /// The API version in use.
     pub api: ApiVersion,
 }
 
-/// The request that creates a container, and the connections to make after it.
+/// A container create request, and the networks to connect afterward.
 #[derive(Debug, Clone, PartialEq)]
 pub struct CreateRequest {
     /// Container name.
     pub name: String,
-    /// Platform, if the spec names one.
+    /// The platform, if the spec sets one.
     pub platform: Option<String>,
     /// Body of the request.
     pub body: NewContainer,
-    /// Networks to connect to after the creation and before the start: engine name and settings.
+    /// Networks to connect between creation and start, as Docker network name and endpoint settings.
     pub connect: Vec<(String, Endpoint)>,
-    /// Names of the fields that this engine does not know.
+    /// The fields that were omitted because this Docker API version does not support them.
     pub left_out: Vec<&'static str>,
 }
 
-/// Why no request can be built from a spec now.
+/// Why a create request cannot be built from a spec.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CreateError {
     /// A service whose namespace or volumes are shared has no container on this node yet.
@@ -88,36 +89,36 @@ pub enum CreateError {
         /// The service.
         service: ServiceName,
     },
-    /// The engine does not know a value of the spec.
+    /// Docker does not support a value in the spec.
     #[error("{field} {value:?} is not one the container engine knows")]
     UnknownWord {
-        /// Key of the spec.
+        /// The key in the spec.
         field: &'static str,
-        /// Its value.
+        /// The unsupported value.
         value: String,
     },
-    /// The engine is too old for a field that cannot be left out: the container would see other data.
+    /// Docker is too old for a field that cannot be omitted, because the container would see different data.
     #[error("{field} needs engine API {needed}, and this engine has {found}")]
     EngineTooOld {
-        /// Key of the spec.
+        /// The key in the spec.
         field: &'static str,
-        /// First version that knows it.
+        /// The first version that supports the field.
         needed: ApiVersion,
         /// Version in use.
         found: ApiVersion,
     },
 }
 
-/// The name of a replica's container.
+/// Returns the name of a replica's container.
 pub fn container_name(desired: &ReplicaDesired, service: &ServiceSpec) -> String {
-    // An old copy or a spare leaves the fixed name to the replica itself.
+    // An outgoing container or a standby replica leaves the fixed name to the current replica.
     match &service.container.container_name {
         Some(fixed) if desired.role == jaco_types::ReplicaRole::Current => fixed.clone(),
         Some(_) | None => desired.id.to_string(),
     }
 }
 
-/// The services whose containers must exist on this node before this one can be made.
+/// Returns the services whose containers must exist on this node before this container can be created.
 pub fn sibling_services(spec: &ContainerSpec) -> Vec<ServiceName> {
     let mut siblings: Vec<ServiceName> = spec.volumes_from.iter().map(|from| from.service.clone()).collect();
     if let NetworkMode::Service(service) = &spec.network_mode {
@@ -132,7 +133,7 @@ pub fn sibling_services(spec: &ContainerSpec) -> Vec<ServiceName> {
     siblings
 }
 
-/// The create request of a replica's container.
+/// Builds the create request for a replica's container.
 pub fn config(input: CreateInput<'_>) -> Result<CreateRequest, CreateError> {
     let spec = &input.service.container;
     let mut left_out = Vec::new();
@@ -149,7 +150,7 @@ pub fn config(input: CreateInput<'_>) -> Result<CreateRequest, CreateError> {
     } else {
         connect
     };
-    // Programs that look at the engine, such as Traefik, take a container's port from these.
+    // Tools that inspect Docker, such as Traefik, read a container's port from its exposed ports.
     let published = input.service.ports.iter().map(|port| format!("{}/{}", port.target, port.protocol.as_str()));
     let body = NewContainer {
         hostname: spec.hostname.clone(),
@@ -177,12 +178,14 @@ pub fn config(input: CreateInput<'_>) -> Result<CreateRequest, CreateError> {
     Ok(CreateRequest { name, platform: spec.platform.clone(), body, connect, left_out })
 }
 
-/// An entrypoint as the engine takes it: an empty list means the image's own entrypoint there, and a single empty string means none.
+/// Converts an entrypoint to Docker's encoding, where an empty list means the image's entrypoint and a single empty
+/// string means none.
 pub(crate) fn cleared_entrypoint(program: &[String]) -> Vec<String> {
     if program.is_empty() { vec![String::new()] } else { program.to_vec() }
 }
 
-/// The spec's variables, and for an exclusive replica its epoch, so that its storage can refuse writes of an older epoch.
+/// Returns the spec's environment variables. An exclusive replica also receives its epoch, so that its storage can
+/// reject writes from an older epoch.
 fn environment(input: CreateInput<'_>) -> Vec<String> {
     let spec = input.service.container.environment.iter();
     let spec = spec.filter(|(key, _)| input.epoch.is_none() || key.as_str() != EPOCH_VARIABLE);
@@ -195,11 +198,11 @@ fn labels(input: CreateInput<'_>) -> BTreeMap<String, String> {
     // A container with this label counts as exclusive, so a spec may not set it.
     labels.remove(label::EPOCH);
     labels.extend(input.epoch.map(|epoch| (label::EPOCH.to_owned(), epoch.to_string())));
-    // The label is always set, so that an image cannot name commands in it.
+    // Always set this label, so that an image cannot inject commands through it.
     let hooks = &input.service.container.hooks.pre_stop;
     let pre_stop = if hooks.is_empty() { String::new() } else { serde_json::to_string(hooks).unwrap_or_default() };
     labels.insert(label::PRE_STOP.to_owned(), pre_stop);
-    // Set always, too: the node would send the requests that an image names in it.
+    // Always set this label too, or the node would send any probe request that an image defines in it.
     let network = input.deployment.networks_of(input.service).first().map(|network| network.scope.engine_name());
     let probe = input.service.container.probe.as_deref().cloned().zip(network);
     let probe = probe.and_then(|(probe, network)| serde_json::to_string(&ProbeLabel { network, probe }).ok());
@@ -213,7 +216,8 @@ fn labels(input: CreateInput<'_>) -> BTreeMap<String, String> {
         (label::REPLICA_INDEX.to_owned(), desired.index.to_string()),
         (label::RAFT_INDEX.to_owned(), input.raft_index.to_string()),
         (label::SPEC_HASH.to_owned(), desired.spec_hash.to_string()),
-        // The runtime mounts and deletes the volumes in this label. It is always set, so that neither spec nor image can name any.
+        // The runtime mounts and deletes the volumes in this label. Always set it, so that neither the spec nor the
+        // image can list any.
         (label::LEFT_VOLUMES.to_owned(), String::new()),
     ]);
     labels
@@ -235,8 +239,8 @@ fn health(check: &Healthcheck, api: ApiVersion, left_out: &mut Vec<&'static str>
     }
 }
 
-/// Expands each `port[-port][/protocol]` to the engine's `port/protocol`, without duplicates. `None` when there are more than
-/// [`MAX_EXPOSED_PORTS`]: nothing on the node needs them, and a few lines of a stored spec can stand for millions.
+/// Expands each `port[-port][/protocol]` to Docker's `port/protocol`, without duplicates. Returns `None` for more than
+/// [`MAX_EXPOSED_PORTS`]: nothing on the node needs them, and a few lines of a stored spec can expand to millions.
 fn exposed_ports(expose: &[String]) -> Option<Vec<String>> {
     let mut ports: BTreeSet<(u16, &str)> = BTreeSet::new();
     for text in expose {
@@ -268,7 +272,7 @@ fn sibling<'a>(input: CreateInput<'a>, service: &ServiceName) -> Result<&'a str,
 
 type NamedEndpoint = (String, Endpoint);
 
-/// The networks in the order in which they are connected. The first one is returned apart, because the container is created in it.
+/// Returns the networks in connection order. The first is returned separately, because the container is created in it.
 fn endpoints(input: CreateInput<'_>) -> (Option<NamedEndpoint>, Vec<NamedEndpoint>) {
     let mut named = input.deployment.networks_of(input.service).into_iter().map(|network| {
         let address = network.attachment.ipv4_address.or(input.addressing.addresses.get(&network.key).copied());
@@ -278,8 +282,8 @@ fn endpoints(input: CreateInput<'_>) -> (Option<NamedEndpoint>, Vec<NamedEndpoin
     (first, named.collect())
 }
 
-/// The settings of a container in one network. The engine gets the aliases for programs that ask its resolver at 127.0.0.11, which knows
-/// the containers of this node only.
+/// Returns a container's settings for one network. The aliases are for processes that query Docker's embedded DNS at
+/// 127.0.0.11, which only resolves containers on this node.
 pub fn endpoint(service: &str, aliases: &[String], address: Option<Ipv4Addr>) -> Endpoint {
     let aliases: BTreeSet<String> = aliases.iter().cloned().chain([service.to_owned()]).collect();
     Endpoint { aliases: aliases.into_iter().collect(), address }

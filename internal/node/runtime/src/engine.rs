@@ -1,13 +1,13 @@
-//! Defines the calls that the runtime makes to the container engine, and their types.
+//! Defines the runtime's interface to the container engine.
 //!
-//! [`DockerEngine`] talks to a real engine; `FakeEngine` replaces it in tests. [`Engine`] joins one trait for each
-//! subject. A subject has a file of its name here, in `docker` and in `fake`.
+//! [`DockerEngine`] talks to a real Docker daemon, and `FakeEngine` replaces it in tests. [`Engine`] combines one trait
+//! per topic. Each topic has a file of the same name here, in `docker` and in `fake`.
 //!
-//! Requests and answers have types of our own. Only the driver in `docker` knows the engine's client library, so another version
-//! of that changes nothing outside of it.
+//! Requests and responses use this crate's types. Only the driver in `docker` depends on the Docker client library, so
+//! upgrading the library affects nothing else.
 //!
-//! Invariants: every call ends within its own time limit; no answer of an engine causes a panic; an error tells whether the engine was
-//! not reached, refused the call, or did not know the object, because the reconciler treats the three differently.
+//! Invariants: every call has a timeout, and no response causes a panic. An error distinguishes an unreachable engine,
+//! a rejected call and a missing object, because the reconciler handles each differently.
 
 mod commands;
 mod containers;
@@ -50,7 +50,7 @@ pub use new_container::{
 };
 pub use volumes::{EngineVolumes, NewVolume, Volume};
 
-/// A version of the engine API, compared by number.
+/// A Docker Engine API version, compared numerically.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ApiVersion(
     /// Major number.
@@ -65,21 +65,23 @@ impl fmt::Display for ApiVersion {
     }
 }
 
-/// The versions of the engine and of its API.
+/// The versions of Docker and of its API.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct EngineVersion {
-    /// Version of the engine, such as `20.10.24`.
+    /// The Docker version, such as `20.10.24`.
     pub engine: String,
     /// The API version in use: the newest that both sides support.
     pub api: ApiVersion,
 }
 
-/// The answer to a call.
+/// The future that an engine call returns.
 type Call<'a, T> = BoxFuture<'a, Result<T, EngineError>>;
 
-/// The calls that the runtime makes to a container engine. Dropping a future abandons the call; the engine may still carry it out.
+/// The calls that the runtime makes to a container engine. Dropping a future abandons the call, but the engine may
+/// still execute it.
 ///
-/// A `dyn Engine` has the calls of all its parts. With a concrete engine, a call needs the trait of its subject in scope.
+/// A `dyn Engine` provides the methods of all its supertraits. With a concrete engine, the trait that defines the
+/// method must be in scope.
 pub trait Engine:
     EngineContainers
     + EngineCommands
@@ -93,15 +95,15 @@ pub trait Engine:
     + Sync
     + 'static
 {
-    /// Connects again, and negotiates the API version.
+    /// Reconnects and negotiates the API version.
     fn version(&self) -> Call<'_, EngineVersion>;
-    /// Checks that the engine answers.
+    /// Checks that the engine responds.
     fn ping(&self) -> Call<'_, ()>;
     /// Whether the engine confines its containers with SELinux.
     fn has_selinux(&self) -> Call<'_, bool> {
         Box::pin(std::future::ready(Ok(false)))
     }
-    /// The names of the runtimes that it has, such as `runc` and `runsc`.
+    /// Returns the names of the installed OCI runtimes, such as `runc` and `runsc`.
     fn runtimes(&self) -> Call<'_, BTreeSet<String>> {
         Box::pin(std::future::ready(Ok(BTreeSet::new())))
     }

@@ -1,8 +1,8 @@
-//! Defines why an operation of the runtime fails, and gives each case its code and details for users.
+//! Defines the runtime's errors, and maps each to an error code and details for users.
 //!
-//! Each subject has a module with its cases and their conversion to a `UserError`. An error of the store or of the blobs arrives as
-//! a `UserError`, and passes through. The engine's errors are in `engine::error`, those of a plan's steps in `act::error`,
-//! and those of a caller's commands in `interactive::error`.
+//! Each topic has a module with its variants and their conversion to `UserError`. Errors from the cluster state or the
+//! blob store arrive as `UserError` and pass through. Engine errors are in `engine::error`, step errors in
+//! `act::error`, and errors of interactive commands in `interactive::error`.
 
 mod containers;
 mod files;

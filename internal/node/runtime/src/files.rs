@@ -1,7 +1,7 @@
-//! Puts project files, the seeds of volumes, and secrets in place before a container starts.
+//! Prepares project files, seeded volumes and secrets before a container starts.
 //!
-//! [`layout`] names the directories, a [`Ledger`] records what each of them holds, and a [`helper`] container does the writing. Nothing
-//! here needs a leader, except for the first start on a volume whose move was cut off.
+//! [`layout`] defines the directories, a [`StateFile`] records what each of them contains, and a [`helper`] container
+//! performs the writes. Nothing here needs a leader, except the first start on a volume whose move was interrupted.
 
 pub(crate) mod cached;
 mod changed_files;
@@ -35,44 +35,44 @@ pub use layout::Layout;
 use ledger::Ledger;
 pub(crate) use provide::Moment;
 
-/// Maximum number of kept files that a replica's observation names.
+/// The maximum number of kept files listed in a replica's observation.
 const NAMED_FILES: usize = 10;
 
-/// What a runtime needs for files. With the default, a replica that has any fails.
+/// The runtime's file settings. With the default value, a replica that mounts any files fails.
 #[derive(Default)]
 pub struct FileOptions {
     /// The directories on this node.
     pub layout: Layout,
-    /// The daemon's program, which helper containers run.
+    /// The path of the daemon binary, which helper containers run.
     pub program: PathBuf,
-    /// The engine's socket, which the freezer mounts.
+    /// The Docker socket, which the freezer mounts.
     pub engine_socket: PathBuf,
-    /// The archives of projects.
+    /// The store of project file archives.
     pub blobs: Option<Arc<Blobs>>,
 }
 
-/// The files of this node's replicas.
+/// Manages the files of this node's replicas.
 pub(crate) struct Files {
     pub(crate) options: FileOptions,
     pub(crate) engine: Arc<dyn Engine>,
     pub(crate) store: Arc<dyn Store>,
     pub(crate) specs: Arc<dyn SpecOpener>,
     pub(crate) node: NodeId,
-    /// Held for a [`layout::Location`] while its content or its ledger changes.
+    /// Locks a [`layout::Location`] while its content or state file changes.
     pub(crate) writing: KeyedLock,
-    /// Held for a volume during a backup, a restore, a move or its removal.
+    /// Locks a volume during a backup, restore, move or removal.
     pub(crate) volume_commands: KeyedLock,
     pub(crate) pre_backups: crate::hooks::PreBackups,
-    /// All volumes that the engine had were reported once.
+    /// Whether all existing Docker volumes have been reported once.
     pub(crate) has_listed: AtomicBool,
-    /// The last look for [`jaco_types::HostPaths::compose_projects`].
+    /// The latest result for [`jaco_types::HostPaths::compose_projects`].
     pub(crate) compose_projects: tokio::sync::Mutex<Option<host_paths::ComposeProjects>>,
     pub(crate) running_hours: replaced::RunningHours,
     pub(crate) cached: cached::CachedCopies,
 }
 
 impl Files {
-    /// The containers on a volume, but for the helpers that read it.
+    /// Returns the containers that mount a volume, excluding helper containers.
     pub(crate) async fn users_of(&self, volume: &str) -> Result<Vec<Container>, UserError> {
         let mut containers = Vec::new();
         for id in self.engine.containers_on(volume).await? {

@@ -1,4 +1,4 @@
-//! Runs the hooks of a container.
+//! Runs a container's lifecycle hooks.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -11,10 +11,10 @@ use jaco_types::{Hook, label};
 use crate::engine::{Engine, ExecCommand};
 use crate::error::HookError;
 
-/// Time for all `post_start` hooks of a container, and for all its `pre_stop` hooks.
+/// The total timeout for a container's `post_start` hooks, and separately for its `pre_stop` hooks.
 pub(crate) const HOOKS_LIMIT: Duration = Duration::from_secs(60);
 
-/// Runs hooks one after another, until one fails.
+/// Runs hooks in order, and stops at the first failure.
 pub(crate) async fn run(
     engine: &dyn Engine,
     container: &str,
@@ -25,7 +25,7 @@ pub(crate) async fn run(
     run_noting(engine, container, kind, hooks, limit, |_| ()).await
 }
 
-/// `note` gets the engine's id of each command as it starts.
+/// Like `run`, but passes the exec ID of each command to a callback when it starts.
 async fn run_noting(
     engine: &dyn Engine,
     container: &str,
@@ -54,13 +54,14 @@ async fn run_noting(
     Ok(())
 }
 
-/// Runs one `pre_backup` at a time in each container, as two dumps would write the same file.
+/// Runs one `pre_backup` at a time in each container, because two dumps would write the same file.
 ///
-/// The engine cannot end a command. So that of a backup which has failed or was cut off goes on, and the next must wait for it.
+/// Docker cannot stop an exec. The command of a failed or interrupted backup therefore keeps running, and the next
+/// backup must wait for it.
 #[derive(Default)]
 pub(crate) struct PreBackups {
     running: KeyedLock,
-    /// By container: the command whose end nobody has seen.
+    /// The exec ID of the command whose exit has not been observed, by container.
     unfinished: Mutex<BTreeMap<String, String>>,
 }
 
@@ -81,7 +82,7 @@ impl PreBackups {
         if let Some(earlier) = earlier {
             match tokio::time::timeout(limit, engine.exec_exit_code(&earlier)).await {
                 Ok(Ok(_)) => {}
-                // The engine forgets a command some time after its end.
+                // Docker forgets an exec some time after it exits.
                 Ok(Err(error)) if error.is_not_found() => {}
                 Ok(Err(error)) => return Err(HookError::EarlierUnknown(error)),
                 Err(_) => return Err(HookError::EarlierRuns),
@@ -94,7 +95,7 @@ impl PreBackups {
     }
 }
 
-/// The `pre_stop` hooks of a container that is up.
+/// Returns the `pre_stop` hooks of a container, or none if it is not running.
 pub(crate) fn pre_stop(container: &crate::engine::Container) -> Vec<Hook> {
     if !container.is_up() {
         return Vec::new();

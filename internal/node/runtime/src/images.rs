@@ -1,9 +1,9 @@
-//! Brings images to the engine and into the image store, and takes them off the engine again.
+//! Pulls images into Docker, pushes them to the image store, and removes them from Docker when they are unused.
 //!
-//! A pinned image has the name [`jaco_types::ContainerSpec::engine_image`] on the engine. It comes through the image store; where that
-//! cannot get it, the engine asks the registry itself, and hands the image to the store afterwards.
+//! In Docker, a pinned image is named [`jaco_types::ContainerSpec::engine_image`]. It is pulled through the image
+//! store. If the store cannot fetch it, Docker pulls it directly from the registry and then pushes it to the store.
 //!
-//! Every name that JACO adds to the engine is in the [`ledger`], and no other is ever removed.
+//! Every image name that JACO adds to Docker is listed in the [`inventory`], and no other name is ever removed.
 
 mod cleanup;
 mod ledger;
@@ -20,23 +20,24 @@ use crate::engine::Engine;
 use ledger::Ledger;
 pub(crate) use pinned::{Pinned, PinnedError};
 
-/// Where a node keeps images.
+/// A node's image storage settings.
 #[derive(Clone, Default)]
 pub struct ImageOptions {
-    /// The image store. Without it the engine asks the registries.
+    /// The image store. Without it, Docker pulls directly from the registries.
     pub store: Option<Arc<Images>>,
-    /// The file with the names that JACO has added to the engine. Without it a restart forgets them, and they stay.
+    /// The file that lists the image names that JACO added to Docker. Without it, a restart forgets them and they are
+    /// never removed.
     pub ledger: Option<PathBuf>,
 }
 
-/// The images on the engine of this node.
+/// Manages the Docker images on this node.
 pub(crate) struct NodeImages {
     pub(crate) engine: Arc<dyn Engine>,
     store: Arc<dyn Store>,
     clock: Arc<dyn Clock>,
     images: Option<Arc<Images>>,
     ledger: Ledger,
-    /// Notified when an image waits for the image store.
+    /// Notified when an image is waiting to be pushed to the image store.
     pub(crate) pulled: Notify,
 }
 

@@ -1,7 +1,7 @@
-//! Connects a caller with a container of this node: `jaco exec`, `run`, `cp` and `port-forward`.
+//! Connects a client to a container on this node, for `jaco exec`, `run`, `cp` and `port-forward`.
 //!
-//! The caller sends [`Inputs`] and reads [`Events`]. The work ends when the events are dropped. The caller's rights must have been
-//! checked before.
+//! The client sends [`Inputs`] and reads [`Events`]. Dropping the events stops the operation. The client's permissions
+//! must be checked beforehand.
 
 mod actions;
 mod command;
@@ -15,28 +15,28 @@ use crate::engine::TerminalSize;
 pub use actions::{Action, start_action};
 pub use command::start_command;
 
-/// A message from the caller.
+/// A message from the client.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Input {
-    /// A piece of the input.
+    /// A chunk of input.
     Bytes(Vec<u8>),
     /// The new size of the terminal.
     Size(TerminalSize),
 }
 
-/// A message to the caller.
+/// A message to the client.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Event {
-    /// A piece of the standard output, of an archive, or of a connection.
+    /// A chunk of standard output, of an archive, or of a forwarded connection.
     Stdout(Vec<u8>),
-    /// A piece of the standard error.
+    /// A chunk of standard error.
     Stderr(Vec<u8>),
-    /// The work has ended. -1 stands for a code that does not fit.
+    /// The operation has finished. An exit code that does not fit an `i32` is reported as -1.
     ExitCode(i32),
 }
 
-/// The messages from the caller. Their end is the end of the input.
+/// The messages from the client. The end of the stream means EOF.
 pub type Inputs = BoxStream<'static, Input>;
 
-/// The messages to the caller. The last is an exit code or an error.
+/// The messages to the client. The last one is an exit code or an error.
 pub type Events = BoxStream<'static, Result<Event, UserError>>;

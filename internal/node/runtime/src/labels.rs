@@ -1,11 +1,11 @@
-//! Reads the cluster, the replica and the epoch of a container from its labels.
+//! Reads a container's cluster, replica and epoch from its labels.
 
 use jaco_state::Store;
 use jaco_types::{ReplicaId, label};
 
 use crate::engine::{Container, Engine, EngineError};
 
-/// Whether the engine has this container, with the label of this cluster.
+/// Whether the container exists and is labeled with this cluster's ID.
 pub(crate) async fn is_of_cluster(
     engine: &dyn Engine,
     store: &dyn Store,
@@ -16,12 +16,12 @@ pub(crate) async fn is_of_cluster(
     Ok(found.is_some_and(|found| found.label(label::CLUSTER_ID) == cluster_id))
 }
 
-/// The replica that a container belongs to.
+/// Returns the replica that a container belongs to.
 pub(crate) fn replica_of(container: &Container) -> Option<ReplicaId> {
     ReplicaId::new(container.label(label::REPLICA_ID)).ok()
 }
 
-/// The epoch that an exclusive container was made in; `None` for any other container.
+/// Returns the epoch in which an exclusive container was created, or `None` for any other container.
 pub(crate) fn epoch_of(container: &Container) -> Option<&str> {
     container.labels.get(label::EPOCH).map(String::as_str)
 }

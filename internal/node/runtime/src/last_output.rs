@@ -1,6 +1,6 @@
-//! Reads the last lines that a failed container has printed, shortened for the store.
+//! Reads the last log lines of a failed container, truncated for the cluster state.
 //!
-//! They are committed together with the change of state that they explain.
+//! They are committed together with the state change that they explain.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -11,19 +11,20 @@ use jaco_types::secret::hide_secrets;
 use crate::engine::{Container, Engine, Health, LogOptions, ProcessState};
 use crate::logs;
 
-/// Lines and bytes of a container's output that are kept.
+/// The maximum number of log lines and bytes to keep.
 pub(crate) const LOG_LINES: usize = 5;
 pub(crate) const LOG_BYTES: usize = 1024;
-/// Bytes of a health check's output that are kept.
+/// The maximum number of bytes of health check output to keep.
 pub(crate) const HEALTH_BYTES: usize = 512;
-/// Longest wait for the engine's answer, because the report of the failure waits for it.
+/// The timeout for reading the log. It is short because it delays the failure report.
 const LIMIT: Duration = Duration::from_secs(1);
 
-/// Output from this long before the recorded start still belongs to the run: the engine records the start after the process has started,
-/// and a quick process has printed something by then. A failed run ends at least a second before the next one starts.
+/// Output from up to this long before the recorded start still belongs to the run. Docker records the start after the
+/// process has started, and a fast process has already logged something by then. A failed run ends at least a second
+/// before the next one starts.
 const STARTED_LATE_MS: u64 = 500;
 
-/// Whether a container has ended or is unhealthy, so that its output may explain why.
+/// Whether a container has exited or is unhealthy, so its output may explain why.
 pub(crate) fn is_wanted(container: &Container) -> bool {
     match container.state {
         ProcessState::Exited => container.started_at_ms.is_some(),
@@ -32,7 +33,7 @@ pub(crate) fn is_wanted(container: &Container) -> bool {
     }
 }
 
-/// The last lines that a container has printed in its last run; fewer or none when the engine does not answer in time.
+/// Returns the last log lines of a container's latest run. Returns fewer or none if Docker does not respond in time.
 pub(crate) async fn read(engine: &dyn Engine, container: &Container) -> String {
     let started = container.started_at_ms.unwrap_or_default().saturating_sub(STARTED_LATE_MS);
     let tail = u64::try_from(LOG_LINES).ok();
@@ -41,7 +42,7 @@ pub(crate) async fn read(engine: &dyn Engine, container: &Container) -> String {
     let mut last: VecDeque<String> = VecDeque::new();
     let all = async {
         while let Some(Ok(line)) = lines.next().await {
-            // `since` counts whole seconds, so lines of the run before may be among these.
+            // `since` has a resolution of one second, so lines of the previous run may be included.
             if line.time_ns != 0 && line.time_ns / 1_000_000 < started {
                 continue;
             }
@@ -51,19 +52,19 @@ pub(crate) async fn read(engine: &dyn Engine, container: &Container) -> String {
             last.push_back(shown(&line.text, LOG_BYTES));
         }
     };
-    // After the limit, the lines that have arrived so far are used.
+    // On timeout, use the lines that have arrived so far.
     let _late = tokio::time::timeout(LIMIT, all).await;
     end_of(&Vec::from(last).join("\n"), LOG_BYTES).trim().to_owned()
 }
 
-/// The output of a health check, shortened for the store.
+/// Returns the output of a health check, truncated for the cluster state.
 pub(crate) fn of_health_check(text: &str) -> String {
     let lines: Vec<String> = end_of(text, 4 * HEALTH_BYTES).lines().map(|line| shown(line, HEALTH_BYTES)).collect();
     end_of(&lines.join("\n"), HEALTH_BYTES).trim().to_owned()
 }
 
-/// The end of a line without colours and other control characters. Texts that look like secrets are hidden, because the store and its
-/// backups keep the line longer than the engine keeps logs.
+/// Returns the end of a line without color codes and other control characters. Redacts text that looks like a secret,
+/// because the cluster state and its backups keep the line longer than Docker keeps logs.
 fn shown(line: &str, bytes: usize) -> String {
     let mut text = String::new();
     let mut rest = end_of(line, 4 * bytes).chars();
@@ -79,7 +80,7 @@ fn shown(line: &str, bytes: usize) -> String {
     end_of(&hide_secrets(&text, None), bytes).to_owned()
 }
 
-/// The last bytes of a text, whole characters only.
+/// Returns the last bytes of a string, without splitting a character.
 fn end_of(text: &str, bytes: usize) -> &str {
     let from = text.ceil_char_boundary(text.len().saturating_sub(bytes));
     text.get(from..).unwrap_or_default()

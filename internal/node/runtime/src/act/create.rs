@@ -1,4 +1,4 @@
-//! Creates the container of a replica, with its networks and volumes.
+//! Creates a replica's container, together with its networks and volumes.
 
 use std::sync::Arc;
 
@@ -77,7 +77,7 @@ impl StepRunner {
         touched.push(id.clone());
         for (network, endpoint) in connect {
             if let Err(error) = self.engine.connect(&network, &id, endpoint).await {
-                // A container without all its networks is of no use: the next attempt makes a new one.
+                // A container that lacks one of its networks is unusable. The next attempt creates a new one.
                 let kept = target.volumes.values().cloned().collect();
                 if let Err(left) = self.engine.remove(&id, &kept).await {
                     tracing::warn!(replica = %job.id, error = %left, "a half-made container is left behind");
@@ -88,8 +88,8 @@ impl StepRunner {
         Ok(())
     }
 
-    /// The leader has checked the deployment against the lists of allowed paths that the nodes had then. This node may have joined, or
-    /// changed its list, since.
+    /// Checks the bind mounts against this node's `allowed_binds`. The leader checked them at apply time, but this node
+    /// may have joined or changed its list since.
     fn check_binds(&self, target: &Target, service: &ServiceSpec) -> Result<(), StepError> {
         let access = HostAccess::of(service, &target.spec, &self.allowed_binds);
         let Some(refused) = access.host.get("volumes") else { return Ok(()) };
@@ -100,8 +100,8 @@ impl StepRunner {
         Err(StepError::Problem(problem(ErrorCode::PrivilegeDenied, message)))
     }
 
-    /// The target's spec with its sealed parts opened, such as the environment. The replica waits until this node can open them: a
-    /// container without its environment would be wrong.
+    /// Returns the target's spec with its encrypted parts, such as the environment, decrypted. The replica waits until
+    /// this node can decrypt them, because a container must not run without its environment.
     pub(super) fn clear_spec(&self, target: &Target) -> Result<Arc<DeploymentSpec>, StepError> {
         if target.spec.services.values().all(|service| service.sealed_hash.is_none()) {
             return Ok(Arc::clone(&target.spec));
@@ -113,8 +113,8 @@ impl StepRunner {
             .map_err(StepError::Denied)
     }
 
-    /// Makes an empty command mean no command. The engine takes it for the image's command unless the request names an entrypoint, so the
-    /// request names the image's entrypoint.
+    /// Makes an empty command mean no command. Docker falls back to the image's command unless the request sets an
+    /// entrypoint, so this sets the image's entrypoint explicitly.
     async fn clear_command(&self, job: &Job, body: &mut NewContainer) -> Result<(), StepError> {
         if body.entrypoint.is_some() || !body.command.as_ref().is_some_and(Vec::is_empty) {
             return Ok(());
@@ -129,12 +129,12 @@ impl StepRunner {
         found.ok_or(StepError::ImageGone)
     }
 
-    /// The container's name may be taken: by a container of ours that a step left behind at a crash, from which the next plan continues, or
-    /// by a foreign container, which stays as it is.
+    /// Classifies a failed creation. The name may be taken by one of our containers that a crash left behind, which the
+    /// next plan adopts, or by an unmanaged container, which is left untouched.
     async fn creation_failed(&self, job: &Job, name: &str, error: EngineError, touched: &mut Vec<String>) -> StepError {
         let message = error.to_string();
         match &error {
-            // Another pull would bring the same image.
+            // Pulling again would return the same image.
             EngineError::NotFound { .. } if message.contains("the specified platform") => {
                 return permanent_problem(format!("{message}; change or remove `platform`"));
             }

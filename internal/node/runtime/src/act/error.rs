@@ -1,4 +1,4 @@
-//! Tells apart the failures of a step: those that users must see as a problem of the replica, and those that are only tried again.
+//! Classifies step failures into those reported to users as a replica problem and those that are only retried.
 
 use std::collections::BTreeMap;
 
@@ -14,15 +14,17 @@ use crate::plan::Problem;
 /// Why a step failed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum StepError {
-    /// The engine is away, or behind the facts: no failure of the replica, and tried again when the engine is back.
+    /// Docker is unavailable, or its state is stale. This is not a replica failure, and the step is retried when Docker
+    /// recovers.
     EngineAway(String),
-    /// The image was removed between its pull and the creation.
+    /// The image was removed between the pull and the container creation.
     ImageGone,
-    /// The cluster does not let this node run the replica now, or its spec cannot be opened yet: no failure, and tried again.
+    /// The cluster does not currently allow this node to run the replica, or its spec cannot be decrypted yet. This is
+    /// not a failure, and the step is retried.
     Denied(String),
-    /// A container on trial accepts no connection on this port yet.
+    /// A container under health verification does not accept connections on this port yet.
     PortClosed(u16),
-    /// A problem that users must see.
+    /// A problem that is reported to users.
     Problem(Problem),
 }
 
@@ -33,7 +35,7 @@ impl From<UserError> for StepError {
     }
 }
 
-/// For a step that is carried out for `jaco run`, where no plan tries it again.
+/// Used for the steps of `jaco run`, which no plan retries.
 impl From<StepError> for UserError {
     fn from(error: StepError) -> Self {
         match error {

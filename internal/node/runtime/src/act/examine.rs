@@ -1,12 +1,12 @@
-//! Examines a container at the end of its trial.
+//! Runs the final check of a container's health verification.
 
 use std::net::SocketAddr;
 
 use super::{StepError, StepRunner};
 
 impl StepRunner {
-    /// Succeeds if the container accepts connections at these addresses, and its process lives. The inspection at the end of the step
-    /// brings its health up to date.
+    /// Succeeds if the container accepts connections on these addresses and its process is alive. The inspection at the
+    /// end of the step refreshes its health status.
     pub(super) async fn examine(
         &self,
         container: &str,

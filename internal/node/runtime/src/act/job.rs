@@ -1,4 +1,4 @@
-//! Describes a step of a plan with copies of everything that it needs.
+//! Bundles a plan step with a snapshot of all its inputs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -10,51 +10,54 @@ use crate::engine::{ApiVersion, ExecCommand};
 use crate::files::holding::Holding;
 use crate::plan::Step;
 
-/// A step with everything that it needs. A copy, because the store and the containers change while the step runs.
+/// A step with all its inputs. They are copied, because the cluster state and the containers change while the step
+/// runs.
 #[derive(Debug, Clone)]
 pub(crate) struct Job {
     pub(crate) id: ReplicaId,
     pub(crate) step: Step,
     pub(crate) cluster: ClusterMeta,
     pub(crate) api: ApiVersion,
-    /// The wanted replica; `None` when the replica is to be removed.
+    /// The desired replica, or `None` if the replica is being removed.
     pub(crate) target: Option<Target>,
-    /// Addresses of the container that the step stops; empty when it is down.
+    /// Addresses of the container that the step stops. Empty if it is not running.
     pub(crate) addresses: Vec<IpAddr>,
-    /// Anonymous volumes that stay when the step removes its container.
+    /// Anonymous volumes to keep when the step removes the container.
     pub(crate) kept_volumes: BTreeSet<String>,
-    /// The anonymous volumes and files of the container that the step starts or removes.
+    /// The anonymous volumes and writable file mounts of the container that the step starts or removes.
     pub(crate) holding: Option<Holding>,
     /// The hooks of the container that the step stops.
     pub(crate) pre_stop: Vec<Hook>,
 }
 
-/// The wanted replica of a job.
+/// The desired replica that a job acts on.
 #[derive(Debug, Clone)]
 pub(crate) struct Target {
     pub(crate) desired: ReplicaDesired,
     pub(crate) raft_index: u64,
-    /// Epoch of its slot, for an exclusive replica.
+    /// The slot epoch of an exclusive replica.
     pub(crate) epoch: Option<u64>,
     pub(crate) spec: Arc<DeploymentSpec>,
-    /// Engine ids of the containers whose namespaces or volumes it shares, by their service.
+    /// IDs of the containers whose namespaces or volumes the replica shares, by service.
     pub(crate) siblings: BTreeMap<ServiceName, String>,
-    /// Whether it may bind only the paths that this node allows to every deployment.
+    /// Whether the replica may only bind mount paths in this node's `allowed_binds`.
     pub(crate) limited_binds: bool,
-    /// Anonymous volumes that its container takes over, by their path in the container.
+    /// Anonymous volumes that the new container inherits, by mount path.
     pub(crate) volumes: BTreeMap<String, String>,
     /// The command of `jaco run`.
     pub(crate) one_off: Option<ExecCommand>,
 }
 
 impl Target {
-    /// Its service as the revision has it, without filled placeholders. The target's own stands in for a revision that has just gone.
+    /// Returns the service as stored in the revision, with placeholders unexpanded. Falls back to the target's own spec
+    /// if the revision was just deleted.
     pub(crate) fn stored_service<'a>(&'a self, view: &'a jaco_state::View) -> Option<&'a ServiceSpec> {
         let ReplicaDesired { deployment, revision, service, .. } = &self.desired;
         view.spec(deployment, *revision).unwrap_or(&self.spec).services.get(service)
     }
 
-    /// The spec with its placeholders filled. For `jaco run` it has the command, and nothing that only one container can have.
+    /// Returns the spec with its placeholders expanded. For `jaco run`, also applies the command and removes the
+    /// settings that only one container can have.
     pub(crate) fn adjusted(&self, mut spec: Arc<DeploymentSpec>) -> Arc<DeploymentSpec> {
         if spec.services.get(&self.desired.service).is_some_and(|service| service.templates.is_some()) {
             let first = (self.one_off.is_some() || self.desired.is_run()).then(|| spec.first_replica(&self.desired));

@@ -1,4 +1,4 @@
-//! Creates the named volumes of a deployment, and refuses those of others.
+//! Creates a deployment's named volumes, and rejects existing volumes that belong to someone else.
 
 use jaco_types::{DeploymentSpec, UserError, VolumeName, VolumeSpec, label};
 
@@ -8,7 +8,8 @@ use crate::error::UnusableVolume;
 use crate::files::layout::Location;
 use crate::files::ledger::{Ledger, Phase};
 
-/// Why an existing volume cannot be used. A volume outlives its deployment, and another deployment can give the same name.
+/// Returns why an existing volume cannot be used. A volume outlives its deployment, and another deployment can declare
+/// the same name.
 fn objection(found: &Volume, cluster_id: &str, deployment: &str, spec: &VolumeSpec) -> Option<UnusableVolume> {
     let name = found.name.clone();
     if found.labels.get(label::CLUSTER_ID).is_none_or(|id| id != cluster_id) {
@@ -19,7 +20,7 @@ fn objection(found: &Volume, cluster_id: &str, deployment: &str, spec: &VolumeSp
     {
         return Some(UnusableVolume::OfOtherDeployment { name, owner: owner.clone() });
     }
-    // The options may bind a path of the host, which the author of this spec need not have the right to mount.
+    // The options may bind mount a host path that the author of this spec is not permitted to mount.
     if found.options != spec.driver_opts {
         return Some(UnusableVolume::OtherOptions { name });
     }
@@ -27,7 +28,8 @@ fn objection(found: &Volume, cluster_id: &str, deployment: &str, spec: &VolumeSp
 }
 
 impl StepRunner {
-    /// Makes sure that a volume of an opened spec exists. The inner error needs an operator; the outer one may pass.
+    /// Ensures that a volume of a decrypted spec exists. The inner error requires an operator; the outer one may be
+    /// transient.
     pub(crate) async fn ensure_volume(
         &self,
         cluster_id: &str,

@@ -1,4 +1,4 @@
-//! Builds the host part of a create request: mounts, limits, namespaces and privileges.
+//! Builds the host configuration of a create request: mounts, limits, namespaces and privileges.
 
 use std::collections::BTreeMap;
 
@@ -11,15 +11,17 @@ use crate::engine::{
 };
 use crate::network::RESOLV_CONF;
 
-/// Log rotation where the spec sets no logging: 3 files of 10 MB, so that a container cannot fill the disk with its output.
+/// Default log rotation if the spec has no `logging`: 3 files of 10 MB, so that a container's output cannot fill the
+/// disk.
 const MAX_LOG_SIZE: (&str, &str) = ("max-size", "10m");
 const MAX_LOG_FILES: (&str, &str) = ("max-file", "3");
 
-/// TCP timestamps from one clock, instead of an offset for each destination. Two addresses may be redirected to one replica, which would
-/// then take a new connection for a late packet of an earlier one, and refuse it (ADR 27).
+/// Uses one clock for TCP timestamps instead of a per-destination offset. Two addresses may be redirected to the same
+/// replica, which would otherwise mistake a new connection for a delayed packet of an earlier one and refuse it (ADR
+/// 27).
 const TIMESTAMPS: (&str, &str) = ("net.ipv4.tcp_timestamps", "2");
 
-/// Only the engine's clients know this option. The engine itself takes the lists of paths to hide.
+/// Only Docker clients understand this option. The Docker daemon expects lists of masked paths instead.
 const OPEN_SYSTEM_PATHS: &str = "systempaths=unconfined";
 
 pub(super) fn config(input: CreateInput<'_>, left_out: &mut Vec<&'static str>) -> Result<HostSettings, CreateError> {
@@ -35,7 +37,8 @@ pub(super) fn config(input: CreateInput<'_>, left_out: &mut Vec<&'static str>) -
         annotations: if input.api >= ANNOTATIONS { spec.annotations.clone() } else { BTreeMap::new() },
         init: spec.init,
         log: Some(log(spec.logging.as_ref())),
-        // Only the runtime restarts containers: the engine would also start a replica that has moved to another node.
+        // Only the runtime restarts containers. Docker would also restart a replica that was rescheduled to another
+        // node.
         forbids_restart: true,
         auto_remove: false,
     })
@@ -55,12 +58,13 @@ fn file_systems(input: CreateInput<'_>, left_out: &mut Vec<&'static str>) -> Res
     })
 }
 
-/// The network settings without the mode, which depends on the container's first network.
+/// Returns the network settings except the mode, which depends on the container's first network.
 fn name_resolution(input: CreateInput<'_>) -> NetworkSettings {
     let spec = &input.service.container;
     NetworkSettings {
         mode: None,
-        // The engine answers at 127.0.0.11 until the container has its rules. It must pass on the names of other nodes.
+        // Docker's embedded DNS responds at 127.0.0.11 until the container's rules are installed. It must forward
+        // queries for containers on other nodes.
         dns: input.addressing.resolver.iter().map(ToString::to_string).chain(spec.dns.clone()).collect(),
         dns_search: spec.dns_search.clone(),
         dns_options: spec.dns_options.clone(),
@@ -105,7 +109,7 @@ fn sysctls(spec: &ContainerSpec) -> BTreeMap<String, String> {
     sysctls
 }
 
-/// The mount of the file that names the node's resolver, unless the compose file mounts a file of its own there.
+/// Returns the mount of the `resolv.conf` that points to the node's resolver, unless the compose file mounts its own.
 fn resolv_conf(input: CreateInput<'_>) -> Option<NewMount> {
     let has_own = input.service.container.mounts.iter().any(|mount| mount.target() == RESOLV_CONF);
     if has_own {
@@ -148,7 +152,7 @@ fn log(logging: Option<&Logging>) -> LogSettings {
         };
     };
     let mut options = options.clone();
-    // By default `json-file` keeps one file, so each rotation deletes the lines that are not stored yet.
+    // `json-file` keeps one file by default, so each rotation would delete lines that are not stored yet.
     if options.contains_key(MAX_LOG_SIZE.0) && driver.as_deref().is_none_or(|driver| driver == "json-file") {
         let (key, value) = entry(MAX_LOG_FILES);
         options.entry(key).or_insert(value);
@@ -167,7 +171,8 @@ fn volumes_from(input: CreateInput<'_>) -> Result<Vec<String>, CreateError> {
         .collect()
 }
 
-/// Binds whose source may have to be created use the engine's older text form: only that form creates directories on every version.
+/// Returns the binds and the mounts. A bind mount whose source may need to be created uses Docker's short syntax, the
+/// only one that creates directories in every version.
 fn mounts(
     input: CreateInput<'_>,
     left_out: &mut Vec<&'static str>,
@@ -202,7 +207,7 @@ fn mounts(
                 add(MountSource::Bind { path: source.clone(), propagation }, target, *read_only);
             }
             Mount::Anonymous { target, read_only } => add(MountSource::Anonymous, target, *read_only),
-            // `Layout::mounts` has these, as their paths depend on the node.
+            // `Layout::mounts` adds these, because their paths depend on the node.
             Mount::Project(_) => {}
             Mount::Tmpfs(tmpfs) => {
                 add(MountSource::Tmpfs { size: tmpfs.size, mode: tmpfs.mode }, &tmpfs.target, tmpfs.read_only)

@@ -1,6 +1,7 @@
-//! Builds the request that creates the container of a sandbox. Pure.
+//! Builds the create request for a sandbox container. Pure.
 //!
-//! Of the template's service only the image, the command and the variables count. Nothing that a sandbox can write is on the node's disk.
+//! Only the image, command and environment of the template's service are used. Nothing that a sandbox can write to is
+//! on the node's disk.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
@@ -13,32 +14,32 @@ use crate::engine::{FileSystems, HealthCheck, HostSettings, LogSettings, Network
 use crate::files::layout::bind;
 
 const HOME: &str = "/home/user";
-/// Of each path at which the image declares a volume, of `/var/tmp`, and of `/dev/shm`.
+/// The tmpfs size for each volume that the image declares, for `/var/tmp`, and for `/dev/shm`.
 const SMALL_BYTES: u64 = 16 << 20;
 const OPEN_FILES: i64 = 8192;
-/// The threads and helpers of gVisor count as processes of the container.
+/// Extra PIDs for gVisor, whose threads and helpers count toward the container's process limit.
 const PROCESSES_OF_RUNTIME: i64 = 128;
 
-/// Everything that the request is built from, beside what the image declares.
+/// The inputs of the request, apart from what the image declares.
 #[derive(Debug, Clone)]
 pub struct SandboxContainer<'a> {
-    /// Its name. Other sandboxes can look it up, so it must not have the id.
+    /// The container name. Other sandboxes can resolve it, so it must not contain the sandbox ID.
     pub name: String,
-    /// Its labels.
+    /// The container labels.
     pub labels: BTreeMap<&'static str, String>,
-    /// The template's service, opened.
+    /// The template's service, decrypted.
     pub service: &'a ContainerSpec,
     /// The template.
     pub template: &'a SandboxTemplate,
-    /// The number of its user and group.
+    /// The UID and GID.
     pub user: u32,
-    /// The program that is its process 1, with arguments. The template's command follows them.
+    /// The executable that runs as PID 1, with its arguments. The template's command is appended.
     pub entrypoint: Vec<String>,
-    /// Files of the node that it gets read-only, each with its path there.
+    /// Host files to mount read-only, each with its path in the container.
     pub files: Vec<(PathBuf, &'static str)>,
-    /// The engine's name of its network.
+    /// The Docker network name.
     pub network: String,
-    /// Its name server.
+    /// The DNS server.
     pub resolver: Ipv4Addr,
 }
 
@@ -46,7 +47,7 @@ pub(crate) fn body(sandbox: &SandboxContainer<'_>, image_volumes: &[String]) -> 
     let SandboxContainer { service, user, .. } = sandbox;
     let own = [("HOME", HOME), ("USER", "user")].map(|(name, value)| format!("{name}={value}"));
     let variables = service.environment.iter().map(|(name, value)| format!("{name}={value}"));
-    // An image could name a replica in this label, and the runtime would take the container for it.
+    // An image could set this label, and the runtime would mistake the container for a replica.
     let labels = sandbox.labels.clone().into_iter().chain([(label::REPLICA_ID, String::new())]);
     NewContainer {
         image: service.engine_image(),
@@ -67,7 +68,7 @@ fn host_settings(sandbox: &SandboxContainer<'_>, image_volumes: &[String]) -> Ho
     let SandboxContainer { template, user, .. } = sandbox;
     let limit = |name: &str, value| (name.to_owned(), Ulimit { soft: value, hard: value });
     let of_runtime = if template.runtime.is_some() { PROCESSES_OF_RUNTIME } else { 0 };
-    // The engine would make a volume of any size for each of the image's.
+    // Docker would otherwise create a volume without a size limit for each one that the image declares.
     let small =
         image_volumes.iter().map(|path| path.trim_end_matches('/')).chain(["/var/tmp"]).map(|path| (path, SMALL_BYTES));
     let sizes = small.chain([("/tmp", template.tmp_bytes), (HOME, template.home_bytes)]);
@@ -78,7 +79,8 @@ fn host_settings(sandbox: &SandboxContainer<'_>, image_volumes: &[String]) -> Ho
         runtime: template.runtime.clone(),
         network: NetworkSettings {
             mode: Some(sandbox.network.clone()),
-            // The engine's own resolver would else ask the node's name servers for a sandbox that may reach nothing.
+            // Docker's embedded DNS would otherwise query the node's name servers for a sandbox that has no network
+            // access.
             dns: vec![sandbox.resolver.to_string()],
             ..Default::default()
         },
@@ -100,7 +102,7 @@ fn host_settings(sandbox: &SandboxContainer<'_>, image_volumes: &[String]) -> Ho
             memory: Some(template.memory_bytes),
             memory_swap: Some(i64::try_from(template.memory_bytes).unwrap_or(i64::MAX)),
             pids: Some(i64::from(template.processes) + of_runtime),
-            // When the node itself runs out of memory, sandboxes go before deployments.
+            // When the node runs out of memory, the kernel kills sandboxes before deployments.
             oom_score_adj: Some(500),
             ..Default::default()
         },

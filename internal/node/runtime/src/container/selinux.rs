@@ -1,12 +1,12 @@
-//! Has the engine label the files that the node itself mounts into a container. Pure.
+//! Requests SELinux relabeling for the files that the node mounts into a container. Pure.
 //!
-//! With SELinux a container may read nothing below `/var/lib` or `/run`, so it would lack its resolver, secrets and project files. The
-//! engine labels only what is bound in the short form.
+//! Under SELinux, a container cannot read anything below `/var/lib` or `/run`, so it would lack its `resolv.conf`,
+//! secrets and project files. Docker only relabels bind mounts that use the short syntax.
 
 use crate::engine::{FileSystems, MountSource, NewMount};
 
-/// Turns the binds of `own` sources into the short form with `z`. That label is shared, as replicas share files. Paths of the host are
-/// left alone: a new label there could lock the host's own programs out.
+/// Converts the bind mounts of `own` sources to the short syntax with `z`, the shared label, because replicas share
+/// files. Other host paths are not relabeled, since that could lock out the host's own processes.
 pub(crate) fn label(file_systems: &mut FileSystems, own: &[String]) {
     let short_form = |mount: &NewMount| {
         let NewMount { source: MountSource::Bind { path, .. }, target, read_only } = mount else { return None };

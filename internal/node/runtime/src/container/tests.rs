@@ -1,4 +1,5 @@
-//! Tests create requests without an engine. `runtime/tests/docker/fields.rs` checks every field with a real engine.
+//! Tests create requests without Docker. `runtime/tests/docker/fields.rs` checks every field against a real Docker
+//! daemon.
 
 use super::*;
 use crate::engine::MountSource;
@@ -115,7 +116,7 @@ fn a_container_in_networks_has_one_clock_for_its_timestamps_unless_it_says_other
     for name in ["net.ipv4.tcp_timestamps", "net/ipv4/tcp_timestamps"] {
         assert_eq!(timestamps(&|spec| spec.sysctls = [(name.to_owned(), "0".to_owned())].into()), "0");
     }
-    // The engine refuses a setting of the network for a namespace that the container does not own.
+    // Docker rejects network sysctls for a namespace that the container does not own.
     for mode in [NetworkMode::Host, NetworkMode::Service(ServiceName::new("db").unwrap())] {
         assert_eq!(timestamps(&|spec| spec.network_mode = mode.clone()), "");
     }
@@ -140,7 +141,7 @@ fn thousands_of_exposed_ranges_of_a_stored_spec_are_not_expanded() {
     let begun = std::time::Instant::now();
     let request = request(&service(|spec| spec.expose = bomb), NEW).unwrap();
     assert!(request.body.exposed_ports.is_empty());
-    // Expanded they would be 250 million strings.
+    // Fully expanded, they would be 250 million strings.
     assert!(begun.elapsed() < std::time::Duration::from_secs(1), "{:?}", begun.elapsed());
     let most = [format!("1-{MAX_EXPOSED_PORTS}")];
     assert_eq!(exposed_ports(&most).unwrap().len(), MAX_EXPOSED_PORTS);

@@ -1,4 +1,4 @@
-//! Defines the engine's calls about containers, and their types.
+//! Defines the engine calls that manage containers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -11,132 +11,132 @@ use super::{Call, Counters, NewContainer};
 pub enum ProcessState {
     /// Never started.
     Created,
-    /// Up.
+    /// Running.
     Running,
     /// Paused by a user, or for a backup.
     Paused,
     /// Restarting, stopping or being removed.
     Changing,
-    /// Ended.
+    /// Exited.
     Exited,
     /// The engine could not remove it.
     Dead,
 }
 
-/// The result of a container's health check or probe, the best first.
+/// The result of a container's health check or probe, ordered from best to worst.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Health {
     /// Last check passed.
     Healthy,
     /// No result yet.
     Starting,
-    /// It was ready and is not now, but needs no restart. Only a probe finds this.
+    /// The container is no longer ready, but needs no restart. Only a probe reports this.
     Unready,
-    /// Too many checks in a row failed.
+    /// Too many consecutive checks failed.
     Unhealthy,
 }
 
-/// A container as the engine describes it. Times are the engine's clock, milliseconds since the Unix epoch.
+/// An inspected container. Times are in milliseconds since the Unix epoch, on the engine's clock.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Container {
-    /// Engine id.
+    /// The container ID.
     pub id: String,
     /// Name without the leading slash.
     pub name: String,
-    /// Its labels.
+    /// The container labels.
     pub labels: BTreeMap<String, String>,
-    /// Image reference it was made from.
+    /// The image reference that the container was created from.
     pub image: String,
-    /// Id of that image; the reference may name another by now.
+    /// The ID of that image. The reference may since have moved to another image.
     pub image_id: String,
-    /// When it was made.
+    /// The creation time.
     pub created_at_ms: u64,
-    /// State of its process.
+    /// The process state.
     pub state: ProcessState,
-    /// Result of its health check; `None` without one.
+    /// The health status, or `None` without a health check.
     pub health: Option<Health>,
-    /// When the last health check ended.
+    /// When the last health check finished.
     pub last_health_at_ms: Option<u64>,
-    /// Exit code of the last run that ended.
+    /// The exit code of the last finished run.
     pub exit_code: i64,
-    /// Whether memory has run out in the last run.
+    /// Whether the last run was OOM-killed.
     pub oom_killed: bool,
-    /// The engine's error of the last start.
+    /// The error that Docker reported for the last start.
     pub error: String,
-    /// Start of the last run; `None` before the first.
+    /// When the last run started, or `None` if the container never started.
     pub started_at_ms: Option<u64>,
-    /// End of the last run.
+    /// When the last run finished.
     pub finished_at_ms: Option<u64>,
-    /// Time between its stop signal and SIGKILL; `None`: the engine's default.
+    /// The time between the stop signal and SIGKILL, or `None` for Docker's default.
     pub stop_grace: Option<Duration>,
-    /// Addresses by engine network name; `None` while it has none there. A container that is down keeps its fixed addresses.
+    /// IP addresses by Docker network name, `None` where unassigned. A stopped container keeps its static addresses.
     pub networks: BTreeMap<String, Option<IpAddr>>,
-    /// Path of its network namespace on the node; empty when it has none of its own.
+    /// The host path of the network namespace. Empty if the container has none of its own.
     pub network_namespace: String,
-    /// Path of the daemon's file that it has as `/etc/resolv.conf`.
+    /// The host path of the daemon's file that is mounted as `/etc/resolv.conf`.
     pub resolv_conf: Option<String>,
-    /// Ids of containers whose namespaces it shares.
+    /// IDs of the containers whose namespaces this one shares.
     pub shares: Vec<String>,
-    /// Sources of its mounts that outlive it: paths of the node, and names of named volumes.
+    /// The mount sources that outlive the container: host paths and named volumes.
     pub sources: BTreeSet<String>,
-    /// Its anonymous volumes, by their path in the container.
+    /// Anonymous volumes, by mount path.
     pub anonymous: BTreeMap<String, String>,
-    /// Anonymous volumes of earlier containers of its replica that it does not mount, by their path there.
+    /// Anonymous volumes of the replica's earlier containers that this one does not mount, by their former mount path.
     pub left_volumes: BTreeMap<String, String>,
-    /// Whether it has the volumes of other containers, so that some of `anonymous` may not be its own.
+    /// Whether the container uses `volumes_from`, so some volumes in `anonymous` may belong to another container.
     pub borrows_volumes: bool,
     /// False with the logging driver `none`.
     pub has_log: bool,
-    /// Whether its output goes through a terminal.
+    /// Whether the container has a TTY.
     pub tty: bool,
-    /// What its last health check printed, shortened.
+    /// The output of the last health check, truncated.
     pub health_output: String,
-    /// The last lines of its output, shortened. [`EngineContainers::inspect`] leaves this empty; it is read only when the container has ended or is
-    /// unhealthy.
+    /// The last log lines, truncated. [`EngineContainers::inspect`] leaves this empty. It is read only for a container
+    /// that has exited or is unhealthy.
     pub last_log: String,
-    /// Its project files and secrets. [`EngineContainers::inspect`] leaves this empty, too.
+    /// The project files and secrets. [`EngineContainers::inspect`] also leaves this empty.
     pub files: ContainerFiles,
 }
 
 /// The files that the daemon has provided to a container.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ContainerFiles {
-    /// The daemon's directories that it mounts. They are not among [`Container::sources`].
+    /// The daemon-managed directories that the container mounts. They are excluded from [`Container::sources`].
     pub directories: BTreeSet<std::path::PathBuf>,
-    /// Those of them that hold its own copy of a project file.
+    /// The subset that holds the container's private copy of a project file.
     pub copies: BTreeSet<std::path::PathBuf>,
     /// The names under which such copies are recorded as data.
     pub copy_names: BTreeSet<String>,
-    /// Whether it has changed its copy of a project file, which makes the copy data.
+    /// Whether the container has modified its copy of a project file, which turns the copy into data.
     pub has_changed_copy: bool,
-    /// Project files that were not updated, because a container had changed them.
+    /// Project files that were not updated, because a container had modified them.
     pub kept: Vec<String>,
 }
 
 impl Container {
-    /// The anonymous volumes that it mounts or remembers, by their path.
+    /// Returns the anonymous volumes that the container mounts or tracks, by mount path.
     pub fn kept_volumes(&self) -> BTreeMap<&String, &String> {
         self.left_volumes.iter().chain(&self.anonymous).collect()
     }
 
-    /// The names of the anonymous volumes and recorded files that it mounts.
+    /// Returns the names of the anonymous volumes and recorded files that the container mounts.
     pub fn unnamed_data(&self) -> impl Iterator<Item = &String> {
         self.anonymous.values().chain(&self.files.copy_names)
     }
 
-    /// Whether it mounts one of these volumes. A file is given by its directory.
+    /// Whether the container mounts any of these volumes. A file is identified by its directory.
     pub fn mounts_any(&self, volumes: &BTreeSet<String>) -> bool {
         let files = self.files.copies.iter().filter_map(|directory| directory.to_str());
         let mut mounted = self.sources.iter().chain(self.anonymous.values()).map(String::as_str).chain(files);
         mounted.any(|source| volumes.contains(source))
     }
 
-    /// A label's value, or the empty text.
+    /// Returns a label's value, or an empty string.
     pub fn label(&self, key: &str) -> &str {
         self.labels.get(key).map(String::as_str).unwrap_or_default()
     }
 
-    /// Whether its process exists, paused or not.
+    /// Whether the container is running or paused.
     pub fn is_up(&self) -> bool {
         match self.state {
             ProcessState::Running | ProcessState::Paused => true,
@@ -145,33 +145,34 @@ impl Container {
     }
 }
 
-/// The part of [`super::Engine`] that is about the life of containers.
+/// The part of [`super::Engine`] that manages the container lifecycle.
 pub trait EngineContainers {
-    /// Makes a container and returns its id.
+    /// Creates a container and returns its ID.
     fn create_container<'a>(&'a self, name: &'a str, platform: Option<&'a str>, body: NewContainer)
     -> Call<'a, String>;
-    /// Starts a container. No error when it already runs.
+    /// Starts a container. Succeeds if it is already running.
     fn start<'a>(&'a self, container: &'a str) -> Call<'a, ()>;
-    /// Sends a container its stop signal, and SIGKILL after the grace (whole seconds, rounded up). No error when it does not run or does
-    /// not exist.
+    /// Sends the stop signal, and SIGKILL after the grace period (rounded up to whole seconds). Succeeds if the
+    /// container is stopped or does not exist.
     fn stop<'a>(&'a self, container: &'a str, grace: Duration) -> Call<'a, ()>;
     /// Sends a container a signal.
     fn kill<'a>(&'a self, container: &'a str, signal: &'a str) -> Call<'a, ()>;
-    /// Lets a paused container go on. Fails if it is not paused.
+    /// Unpauses a container. Fails if it is not paused.
     fn unpause<'a>(&'a self, container: &'a str) -> Call<'a, ()>;
-    /// Waits until a container ends, and returns its exit code.
+    /// Waits for a container to exit, and returns its exit code.
     fn wait<'a>(&'a self, container: &'a str) -> Call<'a, i64>;
-    /// Removes a container by force, with its anonymous volumes except `kept_volumes` and those that another container uses. No error when
-    /// it does not exist.
+    /// Force-removes a container and its anonymous volumes, except `kept_volumes` and those that another container
+    /// uses. Succeeds if the container does not exist.
     fn remove<'a>(&'a self, container: &'a str, kept_volumes: &'a BTreeSet<String>) -> Call<'a, ()>;
     /// Renames a container.
     fn rename<'a>(&'a self, container: &'a str, name: &'a str) -> Call<'a, ()>;
-    /// The container with this id or name.
+    /// Inspects the container with this ID or name.
     fn inspect<'a>(&'a self, container: &'a str) -> Call<'a, Option<Container>>;
-    /// Whether the main process of a container lives. This may be false before [`EngineContainers::inspect`] shows the container's end.
+    /// Whether a container's main process is alive. This may be false before [`EngineContainers::inspect`] reports the
+    /// exit.
     fn has_process<'a>(&'a self, container: &'a str) -> Call<'a, bool>;
-    /// Ids of all containers with this label value, running or not.
+    /// Returns the IDs of all containers with this label value, including stopped ones.
     fn list<'a>(&'a self, label: &'a str, value: &'a str) -> Call<'a, Vec<String>>;
-    /// What a container has used so far; `None` when it does not run.
+    /// Returns a container's cumulative resource usage, or `None` if it is not running.
     fn counters<'a>(&'a self, container: &'a str) -> Call<'a, Option<Counters>>;
 }

@@ -1,22 +1,22 @@
-//! Defines the totals that engine and kernel count for a container or the machine.
+//! Defines the resource usage counters of a container or the host.
 
 use std::time::Duration;
 
-/// The resources that a container or the machine has used since its start, and its memory now.
+/// The cumulative resource usage of a container or the host since it started, and its current memory usage.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Counters {
-    /// Processor time, of all processors together.
+    /// CPU time, summed over all CPUs.
     pub busy: Duration,
-    /// Memory in use, without caches that the kernel can free at once.
+    /// Memory in use, excluding caches that the kernel can reclaim immediately.
     pub memory_bytes: u64,
-    /// Memory limit; without one, all memory of the machine.
+    /// The memory limit, or the host's total memory if there is none.
     pub memory_limit_bytes: u64,
     /// Bytes received over the network.
     pub received_bytes: u64,
     /// Bytes sent over the network.
     pub sent_bytes: u64,
-    /// Bytes read from disks; 0 for the machine.
+    /// Bytes read from disk. Always 0 for the host.
     pub read_bytes: u64,
-    /// Bytes written to disks; 0 for the machine.
+    /// Bytes written to disk. Always 0 for the host.
     pub written_bytes: u64,
 }

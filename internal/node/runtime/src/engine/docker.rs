@@ -1,6 +1,6 @@
-//! Talks to a Docker engine over its Unix socket: negotiates the version of its API, and bounds the time of each call.
+//! Talks to the Docker daemon over its Unix socket, negotiates the API version, and applies a timeout to each call.
 //!
-//! `requests` converts what is sent, and `convert` what is received. No type of the client library leaves this module.
+//! `requests` converts requests, and `convert` converts responses. No type of the client library leaves this module.
 
 mod commands;
 mod containers;
@@ -32,25 +32,25 @@ use futures_util::FutureExt;
 use super::{ApiVersion, Call, Engine, EngineError, EngineVersion};
 use processes::Processes;
 
-/// Time limit of calls that only read or record something.
+/// Timeout for calls that only read or record something.
 const SHORT: Duration = Duration::from_secs(20);
-/// Time limit of calls that make or remove something: these are slow on a busy disk.
+/// Timeout for calls that create or remove something, which are slow on a busy disk.
 const LONG: Duration = Duration::from_secs(120);
-/// A Docker engine behind its unix socket.
+/// A client for the Docker daemon on a Unix socket.
 pub struct DockerEngine {
     socket: String,
-    /// Replaced by every [`Engine::version`]: after an upgrade of the engine the API version must be negotiated again.
+    /// Replaced by every [`Engine::version`] call, because the API version must be renegotiated after a Docker upgrade.
     client: RwLock<Option<Docker>>,
     processes: Processes,
     known_settings: incomplete_images::KnownSettings,
-    /// The engine's folders, and the limits that it ignores.
+    /// Docker's data directories, and the resource limits that it does not enforce.
     info: tokio::sync::OnceCell<jaco_types::EngineInfo>,
-    /// Forgotten with each negotiation, as a restart of the engine may change it.
+    /// Reset by each negotiation, because a Docker restart may change it.
     has_selinux: RwLock<Option<bool>>,
 }
 
 impl DockerEngine {
-    /// A driver for the engine at this socket path; connects on first use.
+    /// Creates a client for this socket path. It connects on first use.
     pub fn new(socket: impl Into<String>) -> Self {
         DockerEngine {
             socket: socket.into(),
@@ -74,7 +74,7 @@ impl DockerEngine {
     }
 
     async fn negotiate(&self) -> Result<(Docker, EngineVersion), EngineError> {
-        // The client's own timeout must be longer than all of ours, which differ by call.
+        // The library's own timeout must exceed all of our per-call timeouts.
         let docker = Docker::connect_with_unix(&self.socket, 24 * 3600, API_DEFAULT_VERSION)
             .map_err(|error| convert::error(&self.socket, "connect", &error))?;
         let docker = self.bounded("version", SHORT, docker.negotiate_version()).await?;
@@ -101,7 +101,7 @@ impl DockerEngine {
             Ok(Ok(answer)) => Ok(answer),
             Ok(Err(error)) => {
                 let failure = convert::error(&self.socket, operation, &error);
-                // Another engine may answer the next call, so its version is negotiated again.
+                // A different Docker version may serve the next call, so renegotiate the API version.
                 if versioned::is_refused(&error) || matches!(failure, EngineError::Unreachable { .. }) {
                     *self.client.write().unwrap_or_else(std::sync::PoisonError::into_inner) = None;
                 }

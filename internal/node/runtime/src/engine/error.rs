@@ -1,16 +1,17 @@
-//! Tells apart the ways in which a call to the engine fails.
+//! Defines and classifies the errors of engine calls.
 
 use jaco_types::{ErrorCode, UserError};
 
-/// Parts of the messages of engines and registries about an image that cannot be pulled later either. Their status codes do not tell this
-/// from a registry that is away.
+/// Substrings of Docker and registry errors that mean a pull will keep failing. The status codes do not distinguish
+/// this from a registry outage.
 const NO_IMAGE: [&str; 4] = ["manifest unknown", "not found", "does not exist", "invalid reference format"];
 
-/// The same for a registry that wants a login, or another one. Docker Hub says so of a name that does not exist, too.
+/// Substrings that mean a registry requires credentials, or different ones. Docker Hub also reports this for a
+/// repository that does not exist.
 const NO_LOGIN: [&str; 5] =
     ["no basic auth credentials", "access denied", "access forbidden", "unauthorized", "authorization failed"];
 
-/// Parts of the engine's messages about a container that it will refuse again.
+/// Substrings of Docker errors that mean a container will be rejected again.
 const NO_CONTAINER: [&str; 8] = [
     "port is already allocated",
     "address already in use",
@@ -25,20 +26,20 @@ const NO_CONTAINER: [&str; 8] = [
 /// Why a call to the engine failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum EngineError {
-    /// The engine did not answer on its socket, or the connection broke.
+    /// The engine did not accept the connection, or the connection broke.
     #[error("the container engine at {socket} cannot be reached: {reason}")]
     Unreachable {
         /// Path of the socket.
         socket: String,
-        /// Cause, as the system reports it.
+        /// The cause, as reported by the operating system.
         reason: String,
     },
-    /// The engine did not answer in time.
+    /// The engine did not respond in time.
     #[error("the container engine did not finish \"{operation}\" within {seconds} s")]
     Timeout {
         /// The call.
         operation: String,
-        /// Its time limit, seconds.
+        /// The timeout in seconds.
         seconds: u64,
     },
     /// The object does not exist.
@@ -53,34 +54,34 @@ pub enum EngineError {
         /// The engine's message.
         message: String,
     },
-    /// The engine refused the call, or failed at it.
+    /// The engine rejected the call or failed to execute it.
     #[error("{message}")]
     Refused {
-        /// HTTP status, 0 when the error came inside a stream.
+        /// The HTTP status, or 0 if the error arrived within a stream.
         status: u16,
         /// The engine's message.
         message: String,
     },
-    /// The engine's answer could not be understood.
+    /// The engine's response could not be parsed.
     #[error("the container engine's answer to \"{operation}\" cannot be understood: {reason}")]
     Invalid {
         /// The call.
         operation: String,
-        /// What is wrong with the answer.
+        /// What is wrong with the response.
         reason: String,
     },
 }
 
 impl EngineError {
-    /// The status of a pull that JACO has stopped to save the engine's disk.
+    /// The status of a pull that JACO aborted to keep Docker's disk from filling up.
     pub(crate) const NO_ROOM: u16 = 507;
 
-    /// Whether the engine itself is away, and did not only refuse this call.
+    /// Whether the engine itself is unreachable, as opposed to rejecting this call.
     pub fn is_unreachable(&self) -> bool {
         matches!(self, EngineError::Unreachable { .. })
     }
 
-    /// Whether the engine refused a network because its range overlaps another network's.
+    /// Whether the engine rejected a network because its subnet overlaps another network's.
     pub fn is_overlap(&self) -> bool {
         match self {
             EngineError::Refused { message, .. } | EngineError::Conflict { message } => message.contains("overlap"),
@@ -91,24 +92,24 @@ impl EngineError {
         }
     }
 
-    /// Whether a pull has failed because of the image's name or the login, so that it will fail again.
+    /// Whether a pull failed for a reason that a retry will not fix: the image name, the credentials or disk space.
     pub fn is_image_unavailable(&self) -> bool {
         self.is_refusal_with(&NO_IMAGE) || self.is_login_refused() || self.lacks_room()
     }
 
-    /// Whether a pull was stopped because the image does not fit the engine's disk.
+    /// Whether a pull was aborted because the image does not fit on Docker's disk.
     pub fn lacks_room(&self) -> bool {
         matches!(self, EngineError::Refused { status: EngineError::NO_ROOM, .. })
     }
 
-    /// Whether a pull has failed because the registry wants a login, or another one.
+    /// Whether a pull failed because the registry credentials are missing or wrong.
     pub fn is_login_refused(&self) -> bool {
-        // GHCR says only `denied`. Elsewhere in a text that word is also about files and sockets.
+        // GHCR only reports `denied`. Elsewhere in a message, that word can also refer to files and sockets.
         let is_bare = |message: &str| message.lines().any(|line| line.rsplit(": ").next() == Some("denied"));
         self.is_refusal_with(&NO_LOGIN) || matches!(self, EngineError::Refused { message, .. } if is_bare(message))
     }
 
-    /// Whether a creation or a start has failed because of the container's settings, so that it will fail again.
+    /// Whether a create or start call failed because of the container's settings, so a retry will fail too.
     pub fn is_container_invalid(&self) -> bool {
         self.is_refusal_with(&NO_CONTAINER)
     }

@@ -1,50 +1,50 @@
-//! Defines the engine's calls about what happens to containers, and their types.
+//! Defines the engine calls that report container events.
 
 use futures_util::stream::BoxStream;
 
 use super::{Call, EngineError};
 
-/// Something happened to one of our containers.
+/// An event of one of this cluster's containers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ContainerEvent {
-    /// Engine id.
+    /// The container ID.
     pub container: String,
-    /// The engine's name of the event: `start`, `die`, `health_status: healthy`, …
+    /// Docker's name for the event, such as `start`, `die` or `health_status: healthy`.
     pub action: String,
-    /// The signal that the engine has sent to the container, if that is the event.
+    /// For a `kill` event, the signal that Docker sent to the container.
     pub signal: Option<SentSignal>,
-    /// The time at which the kernel has killed one of its processes for memory, if that is the event.
+    /// For an `oom` event, when the kernel killed one of the container's processes.
     pub memory_kill_ms: Option<u64>,
 }
 
-/// A signal that the engine has sent to a container: for `docker stop` or `docker kill`, or at its own shutdown.
+/// A signal that Docker sent to a container, for `docker stop`, `docker kill` or its own shutdown.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SentSignal {
-    /// Its number; 0 when the engine names none.
+    /// The signal number, or 0 if Docker reports none.
     pub number: i32,
-    /// The engine's clock, milliseconds since the Unix epoch.
+    /// Milliseconds since the Unix epoch, on the engine's clock.
     pub at_ms: u64,
 }
 
-/// What an engine still knows of the time before a connection.
+/// What the engine still knows about the time before the runtime connected.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct EnginePast {
-    /// Its start, milliseconds since the Unix epoch, if that can be told.
+    /// When the engine started, in milliseconds since the Unix epoch, if known.
     pub started_at_ms: Option<u64>,
-    /// Its recent events with a signal. An engine keeps its last 256 events of all kinds, in memory.
+    /// Recent `kill` events. Docker keeps its last 256 events of all kinds in memory.
     pub signals: Vec<ContainerEvent>,
 }
 
-/// The part of [`super::Engine`] that reports what happens to containers.
+/// The part of [`super::Engine`] that reports container events.
 pub trait EngineEvents {
-    /// Events of containers with this label value from `since` (seconds since the Unix epoch) on; events of health check
-    /// processes are left out. The stream ends, or gives an error and ends, when the connection breaks.
+    /// Streams the events of containers with this label value, starting at `since` (seconds since the Unix epoch).
+    /// Health check exec events are excluded. When the connection breaks, the stream ends, possibly after an error.
     fn events<'a>(
         &'a self,
         label: &'a str,
         value: &'a str,
         since: u64,
     ) -> BoxStream<'a, Result<ContainerEvent, EngineError>>;
-    /// What the engine still knows of the past of the containers with this label value.
+    /// Returns the history that the engine still has for containers with this label value.
     fn past<'a>(&'a self, label: &'a str, value: &'a str) -> Call<'a, EnginePast>;
 }

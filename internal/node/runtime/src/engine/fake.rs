@@ -1,6 +1,6 @@
 //! Simulates a container engine in memory, for tests.
 //!
-//! It follows the rules of a real engine that the reconciler depends on, and fails on demand.
+//! It reproduces the Docker behavior that the reconciler depends on, and fails on demand.
 
 mod commands;
 mod containers;
@@ -25,18 +25,18 @@ use super::{
     Network, ProcessState, SentSignal, StartedExec, Volume,
 };
 
-/// What a pull of an image does.
+/// How a pull of an image behaves.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum PullBehaviour {
-    /// The image is there after it.
+    /// The pull succeeds.
     Succeeds,
-    /// The registry refuses with this text.
+    /// The registry rejects the pull with this message.
     Fails(String),
-    /// The pull never ends.
+    /// The pull never completes.
     Hangs,
 }
 
-/// The engine's objects and its behaviour.
+/// The fake engine's objects and behavior.
 #[derive(Default)]
 pub struct State {
     /// Containers by id.
@@ -45,13 +45,13 @@ pub struct State {
     pub networks: BTreeMap<String, Network>,
     /// Whether the engine writes its rules with nftables.
     pub uses_nftables: bool,
-    /// Ranges that the engine refuses for networks.
+    /// Subnets for which network creation fails.
     pub refused_ranges: Vec<String>,
     /// Volumes by name.
     pub volumes: BTreeMap<String, Volume>,
-    /// The names that local images have come with. Such a name is also the id of its image.
+    /// The references that local images were pulled with. Each also serves as the image ID.
     pub images: Vec<String>,
-    /// The images that were given a tag, by that tag.
+    /// Image IDs by tag.
     pub tags: BTreeMap<String, String>,
     /// A platform that no image has.
     pub lacking_platform: Option<String>,
@@ -59,39 +59,39 @@ pub struct State {
     pub images_created_ms: BTreeMap<String, u64>,
     /// Paths at which images declare volumes.
     pub image_volumes: BTreeMap<String, Vec<String>>,
-    /// How pulls behave, by image; a pull of any other image is refused.
+    /// Pull behavior by image. Pulls of other images fail.
     pub pulls: BTreeMap<String, PullBehaviour>,
-    /// Images of all pulls so far, also of failed ones.
+    /// The images of all pulls so far, including failed ones.
     pub pulled: Vec<String>,
-    /// Health that containers with a health check have after their start.
+    /// The initial health status of containers that have a health check.
     pub health_at_start: Option<Health>,
-    /// Whether lists hold all containers, whatever the filter.
+    /// Whether listings ignore their filter and return all containers.
     pub ignores_filters: bool,
-    /// Names of containers whose description cannot be read.
+    /// Names of containers that cannot be inspected.
     pub unreadable: Vec<String>,
-    /// Ids of containers whose process has ended, while the engine still describes them as running.
+    /// IDs of containers whose process has exited, but that the engine still reports as running.
     pub ended_unnoticed: Vec<String>,
-    /// How long a start waits before the container runs.
+    /// The delay between a start call and the container running.
     pub start_waits: Duration,
-    /// How long a start takes to answer when the container runs.
+    /// The delay between the container running and the start call returning.
     pub start_takes: Duration,
-    /// Time for which a container goes on running after its stop signal.
+    /// How long a container keeps running after its stop signal.
     pub stop_takes: Duration,
-    /// How long the description of an ended container is on its way.
+    /// The response delay when inspecting an exited container.
     pub ended_inspection_takes: Duration,
-    /// Whether the engine is away.
+    /// Whether the engine is down.
     pub down: bool,
-    /// Calls that changed something, as text.
+    /// A log of the calls that changed something.
     pub calls: Vec<String>,
     /// Exit codes of the commands that were run in containers, by id.
     pub execs: BTreeMap<String, i64>,
     /// Whether commands never get a process.
     pub execs_hang: bool,
-    /// Whether commands do not end.
+    /// Whether commands never exit.
     pub execs_go_on: bool,
-    /// Returns what containers have used.
+    /// Provides the usage counters of containers.
     pub counters: Option<CountersOf>,
-    /// Plays the helper containers. Without it none can be started.
+    /// Simulates helper containers. Without it, none can start.
     pub helper: Option<HelperOn>,
     /// The input and output of the next helper container that mounts no volume.
     pub freezer: Option<StartedExec>,
@@ -99,13 +99,13 @@ pub struct State {
     next: u64,
 }
 
-/// Returns what the container with this id has used; `None` when it does not run.
+/// Returns the usage counters of the container with this ID, or `None` if it is not running.
 pub type CountersOf = Box<dyn Fn(&str) -> Option<Counters> + Send>;
 
 /// Returns the input and output of a helper container that mounts this volume.
 pub type HelperOn = Box<dyn Fn(&mut Volume) -> StartedExec + Send>;
 
-/// The engine.
+/// An in-memory container engine.
 pub struct FakeEngine {
     clock: Arc<dyn Clock>,
     state: Mutex<State>,
@@ -113,12 +113,12 @@ pub struct FakeEngine {
 }
 
 impl FakeEngine {
-    /// An empty engine.
+    /// Creates an empty engine.
     pub fn new(clock: Arc<dyn Clock>) -> Arc<Self> {
         Arc::new(FakeEngine { clock, state: Mutex::new(State::default()), events: broadcast::channel(4096).0 })
     }
 
-    /// The engine's state, to read or to change.
+    /// Locks and returns the engine's state.
     pub fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -135,7 +135,7 @@ impl FakeEngine {
         }
     }
 
-    /// Ends a container's process.
+    /// Makes a container exit with this code.
     pub fn exit(&self, name: &str, code: i64) {
         self.change(name, "die", |container, now| {
             container.state = ProcessState::Exited;
@@ -159,7 +159,7 @@ impl FakeEngine {
         self.change(name, "health_status", |container, _| container.health = Some(health));
     }
 
-    /// The engine goes away; with `stop_all` it stops its containers first.
+    /// Takes the engine down. With `stop_all`, it stops its containers first.
     pub fn go_down(&self, stop_all: bool) {
         let names: Vec<String> =
             self.state().containers.values().filter(|c| c.is_up()).map(|container| container.name.clone()).collect();
@@ -172,7 +172,7 @@ impl FakeEngine {
         let _nobody_listens = self.events.send(None);
     }
 
-    /// The engine has started again.
+    /// Brings the engine back up, as after a restart.
     pub fn come_back(&self) {
         let mut state = self.state();
         state.down = false;

@@ -1,4 +1,4 @@
-//! Defines the engine's calls about images, and their types.
+//! Defines the engine calls that manage images.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -10,10 +10,10 @@ use jaco_types::secret::SecretText;
 
 use super::Call;
 
-/// The login for one pull.
+/// The registry credentials for one request.
 #[derive(Debug, Clone)]
 pub struct Login {
-    /// The user.
+    /// The user name.
     pub username: String,
     /// The password or token.
     pub password: SecretText,
@@ -22,26 +22,26 @@ pub struct Login {
 /// A local image.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Image {
-    /// Content id.
+    /// The image ID.
     pub id: String,
-    /// Its names with a tag.
+    /// The image's tagged references.
     pub tags: Vec<String>,
-    /// Its names with a digest, from the registries that it was pulled from.
+    /// The image's digest references, from the registries that it was pulled from.
     pub digests: Vec<String>,
-    /// When it was built, milliseconds since the Unix epoch, if it says so.
+    /// The build time in milliseconds since the Unix epoch, if the image records one.
     pub created_at_ms: Option<u64>,
-    /// The program that its containers start, with arguments, unless they name another one.
+    /// The default entrypoint, with its arguments.
     pub entrypoint: Vec<String>,
-    /// Paths at which it declares volumes.
+    /// The paths at which the image declares volumes.
     pub volumes: Vec<String>,
 }
 
 /// The progress of a pull. Shown to users, never committed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct PullProgress {
-    /// Bytes downloaded of the layers seen so far.
+    /// The bytes downloaded, over the layers seen so far.
     pub bytes_done: u64,
-    /// Bytes of the layers seen so far.
+    /// The total size of the layers seen so far.
     pub bytes_total: u64,
     /// Layers that are complete.
     pub layers_done: u32,
@@ -49,27 +49,27 @@ pub struct PullProgress {
     pub layers_total: u32,
 }
 
-/// Takes each new progress of a pull; must not block.
+/// A callback for pull progress updates. It must not block.
 pub type ProgressSink = Arc<dyn Fn(PullProgress) + Send + Sync>;
 
-/// How the engine is set up to reach registries.
+/// Docker's registry configuration.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Registries {
-    /// Hosts, with their ports, that need no TLS.
+    /// Insecure registries, which need no TLS, as host and port.
     pub insecure_hosts: BTreeSet<String>,
-    /// The same as ranges of addresses.
+    /// Insecure registries, as CIDR ranges.
     pub insecure_ranges: Vec<IpNet>,
-    /// Whether it asks a mirror in place of Docker Hub.
+    /// Whether a mirror is configured for Docker Hub.
     pub has_mirror: bool,
 }
 
 impl Registries {
-    /// Whether the engine asks a mirror in place of this registry. The image store must then not ask the registry either.
+    /// Whether Docker uses a mirror for this registry. If so, the image store must not contact the registry either.
     pub fn is_mirrored(&self, registry: &str) -> bool {
         self.has_mirror && registry == "docker.io"
     }
 
-    /// Whether a registry needs no TLS. A name that only resolves into an insecure range does not count.
+    /// Whether a registry needs no TLS. A host name that merely resolves to an insecure range does not count.
     pub fn is_insecure(&self, registry: &str) -> bool {
         let host =
             registry.rsplit_once(':').filter(|(_, port)| !port.ends_with(']')).map_or(registry, |(host, _)| host);
@@ -79,9 +79,9 @@ impl Registries {
     }
 }
 
-/// The part of [`super::Engine`] that is about images.
+/// The part of [`super::Engine`] that manages images.
 pub trait EngineImages {
-    /// Pulls an image, and ends when the image is on this node. `reference` must have a tag or digest.
+    /// Pulls an image, and completes when it is on this node. `reference` must include a tag or digest.
     fn pull<'a>(
         &'a self,
         reference: &'a str,
@@ -89,21 +89,22 @@ pub trait EngineImages {
         login: Option<Login>,
         progress: ProgressSink,
     ) -> Call<'a, ()>;
-    /// Asks the registry what a reference with a tag is now. Nothing is pulled.
+    /// Resolves a tagged reference in the registry without pulling it.
     fn look_up<'a>(&'a self, reference: &'a str, login: Option<Login>) -> Call<'a, ImageInfo>;
-    /// Gives a local image a tag, and takes that from any other image. `tag` is a repository with or without a tag.
+    /// Tags a local image, moving the tag from any other image. `tag` is a repository with an optional tag.
     fn tag<'a>(&'a self, image: &'a str, tag: &'a str) -> Call<'a, ()>;
-    /// The local image with this reference.
+    /// Inspects the local image with this reference.
     fn image<'a>(&'a self, reference: &'a str) -> Call<'a, Option<Image>>;
-    /// Pushes a local image to the registry in its name. `reference` must have a tag.
+    /// Pushes a local image to the registry in its reference, which must include a tag.
     fn push<'a>(&'a self, reference: &'a str, login: Login) -> Call<'a, ()>;
-    /// Makes an image without any file.
+    /// Creates an image that contains no files.
     fn import_empty_image<'a>(&'a self, name: &'a str) -> Call<'a, ()>;
-    /// Removes a name of an image, and the image with its last name. No error when the name does not exist.
+    /// Removes an image reference, and the image itself if that was its last one. Succeeds if the reference does not
+    /// exist.
     fn remove_image<'a>(&'a self, reference: &'a str) -> Call<'a, ()>;
-    /// The ids of the images of all containers, also of stopped and foreign ones.
+    /// Returns the image IDs of all containers, including stopped and unmanaged ones.
     fn images_in_use(&self) -> Call<'_, BTreeSet<String>>;
-    /// Its settings for registries.
+    /// Returns Docker's registry configuration.
     fn registries(&self) -> Call<'_, Registries>;
 }
 

@@ -1,4 +1,4 @@
-//! Defines the engine's calls about the output of containers, and their types.
+//! Defines the engine calls that read container logs.
 
 use bytes::Bytes;
 use futures_util::stream::BoxStream;
@@ -8,14 +8,14 @@ use super::EngineError;
 /// One of a container's two output streams.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum OutputStream {
-    /// Standard output; with a terminal, all output.
+    /// Standard output. With a TTY, all output.
     Stdout,
     /// Standard error.
     Stderr,
 }
 
 impl OutputStream {
-    /// `stdout` or `stderr`.
+    /// Returns `stdout` or `stderr`.
     pub fn as_str(self) -> &'static str {
         match self {
             OutputStream::Stdout => "stdout",
@@ -24,32 +24,32 @@ impl OutputStream {
     }
 }
 
-/// The engine stores a longer line as several messages.
+/// Docker splits longer lines into several messages.
 pub(crate) const LOG_MESSAGE_BYTES: usize = 16 << 10;
 
-/// One message of a log as the engine has stored it: it begins with an RFC 3339 time and a space.
+/// One log message as Docker stored it. It starts with an RFC 3339 timestamp and a space.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OutputChunk {
-    /// The stream that it was printed to.
+    /// The stream that the message was written to.
     pub stream: OutputStream,
-    /// Time and text.
+    /// The timestamp and text.
     pub bytes: Bytes,
 }
 
-/// Selects a part of a container's output.
+/// Selects a part of a container's log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct LogOptions {
-    /// Go on with new output until the container ends.
+    /// Whether to stream new output until the container exits.
     pub follow: bool,
-    /// Only output from this moment on, seconds since the Unix epoch.
+    /// Only return output since this time, in seconds since the Unix epoch.
     pub since: Option<u64>,
-    /// Only this many of the last lines.
+    /// Only return this many lines from the end.
     pub tail: Option<u64>,
 }
 
-/// The part of [`super::Engine`] that reads the output of containers.
+/// The part of [`super::Engine`] that reads container logs.
 pub trait EngineLogs {
-    /// A container's output.
+    /// Streams a container's log.
     fn logs<'a>(
         &'a self,
         container: &'a str,

@@ -1,4 +1,4 @@
-//! Describes the mounts of a container that is to be created.
+//! Describes the mounts of a new container.
 
 /// One mount of a new container.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -7,52 +7,53 @@ pub struct NewMount {
     pub source: MountSource,
     /// The path in the container.
     pub target: String,
-    /// `None` is not sent, and leaves it writable.
+    /// Whether the mount is read-only. `None` is not sent, and means writable.
     pub read_only: Option<bool>,
 }
 
-/// What a container gets at a path.
+/// The source of a mount.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum MountSource {
-    /// A path of the node. The engine refuses the container if that is missing.
+    /// A bind mount. Docker rejects the container if the host path is missing.
     Bind {
-        /// The path.
+        /// The host path.
         path: String,
-        /// `None`: the engine's default.
+        /// The bind propagation, or `None` for Docker's default.
         propagation: Option<Propagation>,
     },
-    /// A volume by its name. The engine makes a missing one.
+    /// A named volume. Docker creates it if it is missing.
     Volume {
-        /// Its name in the engine.
+        /// The Docker volume name.
         name: String,
-        /// Whether an empty volume stays empty, instead of getting the image's files at the target.
+        /// Whether to skip copying the image's files at the target into an empty volume.
         no_copy: bool,
-        /// A path in the volume that is mounted in place of all of it.
+        /// A path within the volume to mount instead of its root.
         subpath: Option<String>,
     },
-    /// A new volume, which the engine names.
+    /// A new anonymous volume.
     Anonymous,
-    /// The anonymous volume of an earlier container. It counts as an anonymous volume of this one, although it is named.
+    /// The anonymous volume of an earlier container. It counts as an anonymous volume of this container, although it is
+    /// mounted by name.
     TakenOver {
-        /// The name that the engine has given it.
+        /// The name that Docker generated for it.
         name: String,
     },
-    /// A file system in memory.
+    /// A tmpfs mount.
     Tmpfs {
-        /// Its size, bytes.
+        /// The size in bytes.
         size: Option<u64>,
-        /// The mode of its root.
+        /// The file mode of its root directory.
         mode: Option<u32>,
     },
 }
 
 impl MountSource {
-    /// All of a volume, with the engine's defaults.
+    /// Returns a source that mounts an entire volume with Docker's default options.
     pub fn volume(name: String) -> Self {
         MountSource::Volume { name, no_copy: false, subpath: None }
     }
 
-    /// The path of the node, or the name of the volume; `None` where there is neither yet.
+    /// Returns the host path or volume name, or `None` if the source has neither yet.
     pub fn name(&self) -> Option<&str> {
         match self {
             MountSource::Bind { path, .. } => Some(path),
@@ -62,19 +63,20 @@ impl MountSource {
     }
 }
 
-/// Whether later mounts below a bind cross between node and container. The recursive forms include the binds below it.
+/// Bind propagation: whether later submounts propagate between host and container. The recursive forms also apply to
+/// nested mounts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Propagation {
-    /// In neither direction.
+    /// `private`: no propagation.
     Private,
-    /// The recursive form of that.
+    /// `rprivate`: the recursive form of `private`.
     RecursivePrivate,
-    /// In both directions.
+    /// `shared`: propagation in both directions.
     Shared,
-    /// The recursive form of that.
+    /// `rshared`: the recursive form of `shared`.
     RecursiveShared,
-    /// From the node to the container.
+    /// `slave`: propagation from the host to the container.
     Slave,
-    /// The recursive form of that.
+    /// `rslave`: the recursive form of `slave`.
     RecursiveSlave,
 }

@@ -1,4 +1,4 @@
-//! Defines the engine's calls about networks, and their types.
+//! Defines the engine calls that manage networks.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
@@ -7,58 +7,58 @@ use ipnet::Ipv4Net;
 
 use super::{Call, Endpoint};
 
-/// A network of the engine.
+/// A Docker network.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Network {
-    /// Engine id.
+    /// The network ID.
     pub id: String,
-    /// Name.
+    /// The network name.
     pub name: String,
-    /// Its labels.
+    /// The network labels.
     pub labels: BTreeMap<String, String>,
-    /// Options of its driver.
+    /// The driver options.
     pub options: BTreeMap<String, String>,
-    /// Its IPv4 range.
+    /// The IPv4 subnet.
     pub subnet: Option<Ipv4Net>,
-    /// The address of its bridge.
+    /// The IP address of the bridge.
     pub gateway: Option<Ipv4Addr>,
-    /// Whether the engine cuts it off from everything outside of this node.
+    /// Whether Docker isolates the network from everything outside this node.
     pub internal: bool,
-    /// The ids of its running containers. A listing of networks leaves them out.
+    /// The IDs of the running containers in the network. Empty in network listings.
     pub containers: Vec<String>,
 }
 
-/// A bridge network that is to be made.
+/// A bridge network to create.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NewNetwork {
-    /// Name.
+    /// The network name.
     pub name: String,
-    /// Its labels.
+    /// The network labels.
     pub labels: BTreeMap<String, String>,
     /// Options of the bridge driver.
     pub options: BTreeMap<String, String>,
-    /// Its range.
+    /// The subnet.
     pub subnet: Ipv4Net,
-    /// The address of its bridge.
+    /// The IP address of the bridge.
     pub gateway: Ipv4Addr,
 }
 
-/// The part of [`super::Engine`] that is about networks.
+/// The part of [`super::Engine`] that manages networks.
 pub trait EngineNetworks {
-    /// Makes a network.
+    /// Creates a network.
     fn create_network(&self, network: NewNetwork) -> Call<'_, ()>;
-    /// Removes a network. No error when it does not exist.
+    /// Removes a network. Succeeds if it does not exist.
     fn remove_network<'a>(&'a self, network: &'a str) -> Call<'a, ()>;
-    /// The network with exactly this name.
+    /// Inspects the network with exactly this name.
     fn network<'a>(&'a self, name: &'a str) -> Call<'a, Option<Network>>;
-    /// All networks with this label value.
+    /// Lists the networks with this label value.
     fn networks<'a>(&'a self, label: &'a str, value: &'a str) -> Call<'a, Vec<Network>>;
-    /// All networks of the engine, also foreign ones.
+    /// Lists all networks, including unmanaged ones.
     fn all_networks(&self) -> Call<'_, Vec<Network>>;
     /// Connects a container to a network.
     fn connect<'a>(&'a self, network: &'a str, container: &'a str, endpoint: Endpoint) -> Call<'a, ()>;
-    /// Disconnects a container from a network, whether it runs or not.
+    /// Disconnects a running or stopped container from a network.
     fn disconnect<'a>(&'a self, network: &'a str, container: &'a str) -> Call<'a, ()>;
-    /// Whether the engine writes its rules with nftables, as version 29 can, and not with `iptables`.
+    /// Whether Docker uses the nftables firewall backend, available since version 29, instead of `iptables`.
     fn uses_nftables(&self) -> Call<'_, bool>;
 }

@@ -1,7 +1,7 @@
-//! Describes a container that is to be created.
+//! Describes a container to create.
 //!
-//! The driver sends neither `None` nor an empty list or map. A field is an `Option` of a list where the engine is also
-//! sent an empty one: engines tell the two apart, and old ones in more places than new ones.
+//! The driver omits `None` as well as empty lists and maps. Where an empty list must be sent, the field is an `Option`
+//! of a list: Docker distinguishes empty from absent, and older versions do so in more places.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
@@ -11,59 +11,60 @@ use jaco_types::{DeviceMapping, DeviceRequest, HealthTest, Resources, Ulimit};
 
 use super::mount::NewMount;
 
-/// A container that is to be created.
+/// A container to create.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct NewContainer {
-    /// Reference or id of its image.
+    /// The image reference or ID.
     pub image: String,
-    /// Its host name; `None`: the beginning of its id.
+    /// The host name, or `None` for the short container ID.
     pub hostname: Option<String>,
-    /// Its domain name.
+    /// The domain name.
     pub domainname: Option<String>,
-    /// User name or id, with an optional group after a colon; `None`: the image's.
+    /// The user name or UID, optionally followed by `:group`, or `None` for the image's user.
     pub user: Option<String>,
-    /// `None`: the image's working directory.
+    /// The working directory, or `None` for the image's.
     pub working_dir: Option<String>,
-    /// Variables as `NAME=value`, in addition to the image's.
+    /// Environment variables as `NAME=value`, added to the image's.
     pub environment: Option<Vec<String>>,
-    /// The program with its first arguments. An empty list means the image's entrypoint, and one empty text means none.
+    /// The executable and its first arguments. An empty list means the image's entrypoint, and a single empty string
+    /// means none.
     pub entrypoint: Option<Vec<String>>,
     /// The arguments after the entrypoint. Without an entrypoint here, an empty list means the image's command.
     pub command: Option<Vec<String>>,
-    /// Its labels, in addition to the image's.
+    /// Labels, added to the image's.
     pub labels: BTreeMap<String, String>,
     /// Ports as `port/protocol`.
     pub exposed_ports: Vec<String>,
-    /// Whether it has a terminal.
+    /// Whether to allocate a TTY.
     pub tty: Option<bool>,
-    /// Whether it has a standard input.
+    /// Whether to keep standard input open.
     pub open_stdin: Option<bool>,
-    /// Whether that input ends when the first attached client leaves.
+    /// Whether to close standard input when the first attached client disconnects.
     pub stdin_once: bool,
-    /// `None`: the image's health check.
+    /// The health check, or `None` for the image's.
     pub healthcheck: Option<HealthCheck>,
-    /// `None`: the image's stop signal.
+    /// The stop signal, or `None` for the image's.
     pub stop_signal: Option<String>,
-    /// Time between that signal and SIGKILL, rounded up to whole seconds; `None`: the engine's default.
+    /// The time between the stop signal and SIGKILL, rounded up to whole seconds, or `None` for Docker's default.
     pub stop_grace: Option<Duration>,
-    /// Whether the engine sets up no network at all for it.
+    /// Whether to disable networking entirely.
     pub network_disabled: Option<bool>,
-    /// The networks that it is created in, by their names in the engine.
+    /// The networks to join at creation, by Docker network name.
     pub networks: Option<BTreeMap<String, Endpoint>>,
-    /// What it gets of the node.
+    /// The host configuration.
     pub host: HostSettings,
 }
 
-/// A health check that the engine runs. A setting that is `None` is the image's, or else the engine's default.
+/// A Docker health check. A setting that is `None` falls back to the image's, and then to Docker's default.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct HealthCheck {
-    /// What is run.
+    /// The command to run.
     pub test: HealthTest,
     /// Time between two checks.
     pub interval: Option<Duration>,
-    /// Time limit of one check.
+    /// The timeout of one check.
     pub timeout: Option<Duration>,
-    /// Failures in a row that make the container unhealthy.
+    /// The number of consecutive failures that makes the container unhealthy.
     pub retries: Option<u32>,
     /// Time after the start in which failures do not count.
     pub start_period: Option<Duration>,
@@ -71,132 +72,133 @@ pub struct HealthCheck {
     pub start_interval: Option<Duration>,
 }
 
-/// A container's place in one network.
+/// A container's settings in one network.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Endpoint {
-    /// Further names under which the engine's resolver knows it.
+    /// Additional names that Docker's embedded DNS resolves to the container.
     pub aliases: Vec<String>,
-    /// `None`: the engine chooses one at each start.
+    /// The static IP address, or `None` to let Docker assign one at each start.
     pub address: Option<Ipv4Addr>,
 }
 
-/// What a container gets of its node, and how the engine runs it.
+/// A container's host resources and runtime settings: Docker's `HostConfig`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct HostSettings {
-    /// What is mounted in it.
+    /// The mounts and file system settings.
     pub file_systems: FileSystems,
-    /// Its network, and how it resolves names.
+    /// The network mode and DNS settings.
     pub network: NetworkSettings,
-    /// The namespaces that it shares with the node or another container.
+    /// The namespaces shared with the host or another container.
     pub namespaces: Namespaces,
-    /// What its processes may do on the node.
+    /// What the container's processes may do on the host.
     pub privileges: Privileges,
-    /// Its limits. Reserved processors concern only the scheduler, and are not sent.
+    /// The resource limits. CPU reservations only concern the scheduler and are not sent.
     pub resources: Resources,
-    /// Limits of its processes, each with its name, in the order in which they are sent.
+    /// The ulimits with their names, in the order in which they are sent.
     pub ulimits: Vec<(String, Ulimit)>,
-    /// The runtime that runs it, such as `runsc`; `None`: the engine's default.
+    /// The OCI runtime, such as `runsc`, or `None` for Docker's default.
     pub runtime: Option<String>,
-    /// Annotations for that runtime.
+    /// Annotations for the OCI runtime.
     pub annotations: BTreeMap<String, String>,
-    /// Whether the engine's own init is its process 1; `None`: as the engine is set up.
+    /// Whether Docker's init runs as PID 1, or `None` for Docker's configured default.
     pub init: Option<bool>,
-    /// `None`: the engine's default log.
+    /// The logging configuration, or `None` for Docker's default.
     pub log: Option<LogSettings>,
-    /// Whether the request says that the engine must never start it again.
+    /// Whether to explicitly set the restart policy `no`.
     pub forbids_restart: bool,
-    /// Whether the engine removes it when it ends.
+    /// Whether Docker removes the container when it exits.
     pub auto_remove: bool,
 }
 
 /// The file systems of a container.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct FileSystems {
-    /// Its mounts.
+    /// The mounts.
     pub mounts: Option<Vec<NewMount>>,
-    /// Binds in the short form `source:target[:options]`. Only this form makes a missing source, or labels it.
+    /// Bind mounts in the short syntax `source:target[:options]`. Only this syntax creates a missing source or relabels
+    /// it for SELinux.
     pub binds: Option<Vec<String>>,
-    /// The options of file systems in memory, by their path in the container.
+    /// The options of tmpfs mounts, by mount path.
     pub tmpfs: BTreeMap<String, String>,
-    /// Containers whose volumes it gets, as `id:ro` or `id:rw`.
+    /// Containers whose volumes to mount, as `id:ro` or `id:rw`.
     pub volumes_from: Vec<String>,
-    /// Whether its root file system is read-only.
+    /// Whether the root file system is read-only.
     pub read_only: Option<bool>,
-    /// Size of `/dev/shm`, bytes.
+    /// The size of `/dev/shm` in bytes.
     pub shm_size: Option<u64>,
 }
 
-/// The network namespace of a container, and its resolver.
+/// A container's network mode and DNS settings.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct NetworkSettings {
-    /// `none`, `host`, `container:<id>`, or the name of its first network.
+    /// `none`, `host`, `container:<id>`, or the name of the first network.
     pub mode: Option<String>,
-    /// Name servers.
+    /// DNS servers.
     pub dns: Vec<String>,
-    /// Domains to search.
+    /// DNS search domains.
     pub dns_search: Vec<String>,
-    /// Options of its resolver.
+    /// Resolver options.
     pub dns_options: Vec<String>,
-    /// Lines of `/etc/hosts`, as `name:address`.
+    /// Additional `/etc/hosts` entries, as `name:address`.
     pub extra_hosts: Vec<String>,
 }
 
-/// The other namespaces of a container, and its place among the control groups.
+/// A container's other namespaces and its cgroup settings.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Namespaces {
-    /// Its IPC namespace, such as `private` or `container:<id>`.
+    /// The IPC namespace, such as `private` or `container:<id>`.
     pub ipc_mode: Option<String>,
-    /// Its process namespace: `host` or `container:<id>`.
+    /// The PID namespace: `host` or `container:<id>`.
     pub pid_mode: Option<String>,
-    /// `host` for the node's host name.
+    /// `host` to share the host's UTS namespace, and so its host name.
     pub uts_mode: Option<String>,
-    /// `host` for the node's user ids.
+    /// `host` to share the host's user namespace.
     pub userns_mode: Option<String>,
-    /// Its namespace of control groups.
+    /// The cgroup namespace.
     pub cgroup_namespace: Option<CgroupNamespace>,
-    /// The control group above its own.
+    /// The parent cgroup.
     pub cgroup_parent: Option<String>,
-    /// Kernel settings of its namespaces.
+    /// Namespaced kernel parameters.
     pub sysctls: BTreeMap<String, String>,
 }
 
-/// The capabilities, confinement and devices of a container. The default is the engine's usual confinement.
+/// A container's capabilities, security options and devices. The default value is Docker's default confinement.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Privileges {
-    /// Whether it has all privileges and devices.
+    /// Whether the container runs in privileged mode.
     pub privileged: Option<bool>,
-    /// Capabilities beyond the default ones.
+    /// Capabilities to add to the default set.
     pub cap_add: Vec<String>,
-    /// Capabilities that it loses.
+    /// Capabilities to drop.
     pub cap_drop: Vec<String>,
-    /// Further groups of its user.
+    /// Supplementary groups of the user.
     pub group_add: Vec<String>,
     /// Options for seccomp, AppArmor and SELinux, and `no-new-privileges`.
     pub security_opt: Vec<String>,
-    /// Whether no path of `/proc` and `/sys` is hidden or made read-only.
+    /// Whether to disable the masked and read-only paths in `/proc` and `/sys`.
     pub opens_system_paths: bool,
-    /// Devices of the node.
+    /// Host devices to add.
     pub devices: Vec<DeviceMapping>,
-    /// Rules that allow further devices.
+    /// Device cgroup rules that allow additional devices.
     pub device_cgroup_rules: Vec<String>,
     /// Devices that a driver chooses, such as GPUs.
     pub device_requests: Vec<DeviceRequest>,
 }
 
-/// The control groups that a container sees.
+/// A container's cgroup namespace mode.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CgroupNamespace {
-    /// All of the node.
+    /// The container sees all cgroups of the host.
     Host,
-    /// Only its own.
+    /// The container sees only its own cgroup.
     Private,
 }
 
-/// Where the engine writes a container's output.
+/// A container's logging configuration.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LogSettings {
-    /// The logging driver; empty: the engine's default.
+    /// The logging driver. If empty, Docker's default.
     pub driver: String,
-    /// Options of that driver.
+    /// The driver options.
     pub options: Option<BTreeMap<String, String>>,
 }

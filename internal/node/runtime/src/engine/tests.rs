@@ -1,4 +1,4 @@
-//! Tests the fake and the real engine alike for the behaviour that the reconciler relies on.
+//! Tests that both the fake engine and Docker behave as the reconciler expects.
 
 use std::path::Path;
 
@@ -81,7 +81,7 @@ async fn contract(engine: &dyn Engine, image: &str, run: &str) {
     engine.remove_network(&name).await.unwrap();
 }
 
-/// A container reports the sources of its mounts, also of those that it takes from another container, but no anonymous volumes.
+/// A container reports its mount sources, including those from `volumes_from`, but not anonymous volumes.
 async fn mount_sources_are_reported(engine: &dyn Engine, image: &str, run: &str) {
     let volume = format!("jaco-contract-{run}");
     let mount = |source, target: &str| NewMount { source, target: target.to_owned(), read_only: None };
@@ -130,9 +130,9 @@ async fn an_absent_engine_is_unreachable_and_not_a_panic() {
     assert!(engine.logs("x", LogOptions::default()).next().await.unwrap().unwrap_err().is_unreachable());
 }
 
-/// The files below `path` that name the engine's client library, but for those at or below an `allowed` path.
+/// Returns the files below `path` that mention the Docker client library, except those at or below an `allowed` path.
 fn files_naming_the_library(path: &Path, allowed: &[&str]) -> Vec<String> {
-    // In two parts, so that this file does not name it.
+    // Split in two, so that this file does not match.
     const LIBRARY: &str = concat!("bol", "lard");
     if allowed.iter().any(|allowed| path.ends_with(allowed)) {
         return Vec::new();
@@ -149,7 +149,7 @@ fn files_naming_the_library(path: &Path, allowed: &[&str]) -> Vec<String> {
 fn only_the_driver_names_the_engines_library() {
     let sources = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
     let driver = ["src/engine/docker.rs", "src/engine/docker"];
-    // These look at a real engine past the driver, and clean up on it.
+    // These bypass the driver to inspect and clean up a real Docker daemon.
     let of_real_engine = ["src/testing/lab.rs", "src/runtime/tests/docker.rs"];
     assert_eq!(files_naming_the_library(&sources, &[driver, of_real_engine].concat()), [""; 0]);
     assert!(!files_naming_the_library(&sources, &of_real_engine).is_empty(), "the search must find the driver");

@@ -1,4 +1,4 @@
-//! Defines the engine's calls about volumes, and their types.
+//! Defines the engine calls that manage volumes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,42 +6,43 @@ use jaco_types::secret::SecretText;
 
 use super::Call;
 
-/// A volume of the engine.
+/// A Docker volume.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Volume {
-    /// Options of its driver.
+    /// The driver options.
     pub options: BTreeMap<String, SecretText>,
-    /// Its directory on the node.
+    /// The volume's directory on the host.
     pub mountpoint: String,
-    /// Name.
+    /// The volume name.
     pub name: String,
-    /// Its labels.
+    /// The volume labels.
     pub labels: BTreeMap<String, String>,
 }
 
-/// A volume that is to be made.
+/// A volume to create.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct NewVolume {
-    /// Name.
+    /// The volume name.
     pub name: String,
-    /// Its labels.
+    /// The volume labels.
     pub labels: BTreeMap<String, String>,
-    /// Options of its driver. `None` is not sent.
+    /// The driver options. `None` is not sent.
     pub options: Option<BTreeMap<String, SecretText>>,
 }
 
-/// The part of [`super::Engine`] that is about volumes.
+/// The part of [`super::Engine`] that manages volumes.
 pub trait EngineVolumes {
-    /// The volume with this name.
+    /// Inspects the volume with this name.
     fn volume<'a>(&'a self, name: &'a str) -> Call<'a, Option<Volume>>;
-    /// All volumes with this label value.
+    /// Lists the volumes with this label value.
     fn volumes<'a>(&'a self, label: &'a str, value: &'a str) -> Call<'a, Vec<Volume>>;
-    /// Makes a volume; an existing volume of that name stays as it is.
+    /// Creates a volume. An existing volume of that name is left unchanged.
     fn create_volume(&self, volume: NewVolume) -> Call<'_, ()>;
-    /// Removes a volume that no container mounts. No error when it does not exist.
+    /// Removes a volume that no container mounts. Succeeds if it does not exist.
     fn remove_volume<'a>(&'a self, name: &'a str) -> Call<'a, ()>;
-    /// The ids of all containers that mount a volume, whoever has made them.
+    /// Returns the IDs of all containers that mount a volume, including unmanaged ones.
     fn containers_on<'a>(&'a self, volume: &'a str) -> Call<'a, Vec<String>>;
-    /// The values that volumes, and containers with a volume, have for this label. The containers of a cluster are left out: they have the labels of their images.
+    /// Returns the values of this label on volumes and on containers that mount a volume. Cluster-managed containers
+    /// are excluded, because they inherit the labels of their images.
     fn label_values<'a>(&'a self, label: &'a str) -> Call<'a, BTreeSet<String>>;
 }

@@ -1,4 +1,4 @@
-//! Defines why a hook, a one-off container or the container of a sandbox fails.
+//! Defines the errors of hooks, one-off containers and sandbox containers.
 
 use std::time::Duration;
 
@@ -6,9 +6,9 @@ use jaco_types::{ErrorCode, InvalidName, UserError};
 
 use crate::engine::EngineError;
 
-/// Why the hooks of a container have failed. `kind` is their key, such as `post_start`, and `number` counts from 1.
+/// Why a container's hooks failed. `kind` is their key, such as `post_start`, and `number` starts at 1.
 ///
-/// No case has a command's arguments or output, as both may hold secrets.
+/// No variant includes a command's arguments or output, because both may contain secrets.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum HookError {
     #[error("{kind} command {number} ended with {code}")]
@@ -29,12 +29,12 @@ impl From<HookError> for UserError {
     }
 }
 
-/// Why the container of `jaco run` is not started.
+/// Why the container of `jaco run` cannot start.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum OneOffError {
     #[error("the deployment has changed meanwhile; try again")]
     DeploymentChanged,
-    /// The names of deployment and service make no valid name of a replica.
+    /// The deployment and service names do not form a valid replica name.
     #[error(transparent)]
     Name(InvalidName),
     #[error("a volume of the service is being copied; try again afterwards")]
@@ -51,7 +51,7 @@ impl From<OneOffError> for UserError {
     }
 }
 
-/// Why a sandbox has no container, although the engine has refused nothing.
+/// Why a sandbox has no container, although no Docker call failed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum SandboxError {
     #[error("its image was removed meanwhile")]

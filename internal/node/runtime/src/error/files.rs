@@ -1,22 +1,22 @@
-//! Defines why project files, secrets or ledgers cannot be put in place, and why a helper container fails.
+//! Defines the errors of project files, secrets, state files and helper containers.
 
 use std::io;
 use std::num::TryFromIntError;
 
 use jaco_types::{ErrorCode, PERMANENT_DETAIL, UserError};
 
-/// Why the files of a replica, or a ledger, cannot be read or written.
+/// Why a replica's files or a state file cannot be read or written.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum FileError {
     #[error(transparent)]
     Io(io::Error),
-    /// The task that reads or writes a ledger has not come to its end.
+    /// The task that reads or writes a state file did not complete.
     #[error(transparent)]
     Task(tokio::task::JoinError),
-    /// A ledger that goes to another node, or comes from one, cannot be converted.
+    /// A state file that is sent to or received from another node cannot be encoded or decoded.
     #[error(transparent)]
     Ledger(serde_json::Error),
-    /// The sealed parts of a revision cannot be opened, for the reason that the [`crate::SpecOpener`] gives.
+    /// The encrypted parts of a revision cannot be decrypted. Contains the reason from the [`crate::SpecOpener`].
     #[error("{0}")]
     Sealed(String),
     #[error("this runtime has no blobs")]
@@ -42,7 +42,7 @@ impl From<FileError> for UserError {
     }
 }
 
-/// Why the secrets of a replica are not written.
+/// Why a replica's secrets cannot be written.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum SecretError {
     #[error("the secrets and configs of one replica may have 2 MiB together; mount fewer")]
@@ -66,12 +66,12 @@ impl From<SecretError> for UserError {
     }
 }
 
-/// Why a helper container has not carried out a request. Its own texts are cut short.
+/// Why a request to a helper container failed. Messages from the helper are truncated.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum HelperError {
     #[error("the helper container has ended: {0}")]
     InputClosed(io::Error),
-    /// It has written to its standard error.
+    /// The helper wrote to standard error.
     #[error("the helper container has ended: {:.300}", String::from_utf8_lossy(.0).trim())]
     Complained(bytes::Bytes),
     #[error("the helper container has ended: it was killed, or ran out of memory")]
@@ -83,7 +83,7 @@ pub(crate) enum HelperError {
     RequestTooLong(TryFromIntError),
     #[error("the directory has too many files; exclude some in .jacoignore")]
     ReplyTooLong,
-    /// It has replied that the operation failed.
+    /// The helper reported that the operation failed.
     #[error("{message:.500}")]
     Failed { message: String, is_disk_full: bool },
 }

@@ -1,10 +1,10 @@
-//! Defines why a command on a volume fails, and why a container must not start on one.
+//! Defines the errors of volume commands, and the reasons why a container must not start on a volume.
 
 use std::time::Duration;
 
 use jaco_types::{ErrorCode, NodeMark, PERMANENT_DETAIL, ReplicaId, UserError};
 
-/// Why an operator's command on a volume is refused or given up.
+/// Why an operator's volume command is rejected or aborted.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum VolumeError {
     #[error("the node has no volume {volume} of this cluster; see `jaco volume list`")]
@@ -15,7 +15,7 @@ pub(crate) enum VolumeError {
     NotInSpec { volume: String },
     #[error("{replica} mounts {volume}; stop or delete its service first")]
     Mounted { volume: String, replica: ReplicaId },
-    /// The target of a move has data under that name.
+    /// The destination of a move already has data under that name.
     #[error(
         "the new node has earlier data in {volume}, which no other copy may have; move to another node, or save it \
          with `jaco volume backup` and run `jaco volume remove {volume} --node {host}`"
@@ -43,7 +43,7 @@ pub(crate) enum VolumeError {
     ComposeRuns { volume: String, container: String },
     #[error("a container has run on {volume} during the copy; try again")]
     ComposeHasRun { volume: String },
-    /// The target of a copy from compose has been used.
+    /// The destination of an import from Compose has already been used.
     #[error("the volume {volume} has data of its own; `jaco volume remove {volume}` deletes that")]
     OwnData { volume: String },
 }
@@ -73,7 +73,7 @@ impl From<VolumeError> for UserError {
     }
 }
 
-/// Why a copy of frozen services is given up.
+/// Why a copy with frozen containers was aborted.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum FreezeError {
     #[error(
@@ -82,7 +82,7 @@ pub(crate) enum FreezeError {
         humantime::format_duration(*limit)
     )]
     Late { limit: Duration },
-    /// With the reason that the freezer has given.
+    /// Contains the reason that the freezer reported.
     #[error("the containers on the volume were not frozen, so the copy was given up: {0}")]
     NotFrozen(String),
     #[error("the helper container that freezes the services has ended, so the copy was given up; try again")]
@@ -99,7 +99,7 @@ impl From<FreezeError> for UserError {
     }
 }
 
-/// Why a deployment cannot use the named volume that it declares. None of this passes without an operator.
+/// Why a deployment cannot use a named volume that it declares. Every case requires an operator.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum UnusableVolume {
     #[error(
@@ -124,12 +124,12 @@ impl From<UnusableVolume> for UserError {
 /// Why a container would not find its data on this node.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum MissingData {
-    /// The copy here is an older one or is gone, as [`jaco_types::VolumeCopy::objection`] says.
+    /// The local copy is outdated or missing, as reported by [`jaco_types::VolumeCopy::objection`].
     #[error("{objection}")]
     InvalidCopy { objection: String },
     #[error("the volume {volume} is on another node; {ways_out}")]
     Elsewhere { volume: String, ways_out: String },
-    /// The node was put back to an earlier state, and no operator has accepted its data.
+    /// The node was restored from a snapshot, and no operator has accepted its data yet.
     #[error("{}", NodeMark::why_data_waits(hostname))]
     PutBack { hostname: String },
 }

@@ -1,7 +1,8 @@
-//! Leaves staged copies on the node between backups, so that the next one writes only what has changed (docs/adr/0029).
+//! Caches staging copies on the node between backups, so that the next backup writes only the changes (docs/adr/0029).
 //!
-//! They are a cache: the next backup compares each byte, and they give way to anything else that needs the room. Only this daemon's memory
-//! tells of them, so after a restart they are deleted like any staged copy that was left.
+//! The next backup still compares every byte, and cached copies are evicted whenever anything else needs the disk
+//! space. They are tracked only in memory, so after a daemon restart they are deleted like any other leftover staging
+//! copy.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -11,24 +12,24 @@ use std::time::Duration;
 use jaco_state::View;
 use jaco_types::{BackupSettings, CLUSTER_KEY, NodeId};
 
-/// They stay while their disk has this many times as much free as they take.
+/// Copies stay cached while the free disk space is at least this multiple of their total size.
 const FREE_PER_CACHED: u64 = 4;
-/// Long enough for a nightly backup that has failed once.
+/// Long enough to survive one failed nightly backup.
 const LIFE: Duration = Duration::from_hours(50);
 
-/// A staged copy that waits for the next backup.
+/// A staging copy that is kept for the next backup.
 #[derive(Debug, Clone)]
 pub(crate) struct CachedCopy {
-    /// The volume that it is a copy of.
+    /// The source volume.
     pub(crate) volume: String,
-    /// Where the engine has it.
+    /// The copy's directory on the host.
     pub(crate) mountpoint: String,
     pub(crate) bytes: u64,
-    /// On the monotonic clock.
+    /// When the copy was cached, on the monotonic clock.
     pub(crate) since: Duration,
 }
 
-/// By the names of the copies.
+/// The cached copies, by name.
 #[derive(Default)]
 pub(crate) struct CachedCopies(Mutex<BTreeMap<String, CachedCopy>>);
 
@@ -37,7 +38,7 @@ impl CachedCopies {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Returns whether there is room for it. `free` is what its disk has left.
+    /// Caches a copy if there is enough disk space, and returns whether it did. `free` is the disk's free bytes.
     pub(crate) fn add(&self, name: String, copy: CachedCopy, free: u64) -> bool {
         let mut all = self.lock();
         let has_room = is_ample(free, all.values().chain([&copy]));
@@ -51,17 +52,18 @@ impl CachedCopies {
         self.lock().contains_key(name)
     }
 
-    /// Returns whether it was one.
+    /// Removes a copy from the cache, and returns whether it was cached.
     pub(super) fn take(&self, name: &str) -> bool {
         self.lock().remove(name).is_some()
     }
 
-    /// Returns whether there were any.
+    /// Empties the cache, and returns whether it held any copies.
     pub(super) fn forget_all(&self) -> bool {
         !std::mem::take(&mut *self.lock()).is_empty()
     }
 
-    /// Forgets those that no backup will use, and all if their disk fills up. `free_at` measures that.
+    /// Evicts the copies that no backup will use, or all of them if the disk is filling up. `free_at` returns the free
+    /// bytes at a path.
     pub(super) fn forget_spent(&self, view: &View, node: NodeId, now: Duration, free_at: impl Fn(&str) -> u64) {
         let is_backed_up = |volume: &str| {
             let settings = view.get::<BackupSettings>(CLUSTER_KEY);
@@ -82,7 +84,8 @@ fn is_ample<'a>(free: u64, copies: impl Iterator<Item = &'a CachedCopy>) -> bool
     free / FREE_PER_CACHED >= copies.map(|copy| copy.bytes).sum()
 }
 
-/// The free bytes of the disk with a volume. The daemon may not enter the engine's folder, so it measures that folder itself.
+/// Returns the free bytes on the disk that holds a volume. The daemon may not enter Docker's data directory, so it
+/// measures the nearest accessible ancestor.
 pub(super) fn free_at(mountpoint: &str) -> u64 {
     Path::new(mountpoint).ancestors().find_map(|folder| jaco_fs::disk_space(folder).ok()).map_or(0, |(free, _)| free)
 }

@@ -1,7 +1,8 @@
-//! Finds the copies of project files that containers have changed, and puts the valid one where its replica mounts it.
+//! Finds the copies of project files that containers have modified, and moves the valid copy to where its replica
+//! mounts it.
 //!
-//! Such a copy is a directory with one file, whose ledger has the name of its record. The directory is either the replica's own, or one
-//! that is parked under that name: a copy that has just arrived, or one that has made way for another.
+//! Such a copy is a directory with a single file, and its state file holds the name of its record. The directory is
+//! either the replica's own, or is parked under that name because it just arrived or was displaced by another copy.
 
 use std::path::{Path, PathBuf};
 
@@ -20,7 +21,7 @@ impl Files {
         Ok(if directory.is_dir() { ledger } else { None })
     }
 
-    /// The directory of the file with this name, if this node has it.
+    /// Returns the directory of the file with this name, if this node has it.
     pub(super) async fn find_file(&self, view: &View, name: &str) -> Result<Option<PathBuf>, UserError> {
         let layout = &self.options.layout;
         let of_owners =
@@ -34,7 +35,8 @@ impl Files {
         Ok(None)
     }
 
-    /// The name and the project's path of a container's copy, if that is data. It gets its name when it is first found changed.
+    /// Returns the record name and project path of a container's copy, if the copy counts as data. The name is assigned
+    /// when the modification is first detected.
     pub(super) async fn name_changed_file(
         &self,
         holding: &Holding,
@@ -48,7 +50,7 @@ impl Files {
         if let Some(name) = ledger.name {
             return Ok(Some((name, path)));
         }
-        // After `volume start-empty` the replica has a record that waits for its next file.
+        // After `volume start-empty`, the replica has a record that is reserved for its next file.
         let view = self.store.view();
         let owner = holding.owner(OwnedData::File(path.clone()));
         let is_waiting = |copy: &&VolumeCopy| {
@@ -60,7 +62,7 @@ impl Files {
         Ok(Some((name, path)))
     }
 
-    /// Puts the valid copy of each file into the replica's own directory.
+    /// Moves the valid copy of each file into the replica's own directory.
     pub(super) async fn place_files(&self, replica: &ReplicaDesired, spec: &DeploymentSpec) -> Result<(), UserError> {
         let Some(service) = spec.services.get(&replica.service) else { return Ok(()) };
         let mounts = Vec::from_iter(service.container.project_mounts().filter(|mount| is_copied(mount)));
@@ -96,7 +98,8 @@ impl Files {
         let Some(found) = self.find_file(&view, &valid.volume).await?.filter(|found| *found != own) else {
             return Ok(());
         };
-        // Commands find a directory by its owner. A parked one is found under any, so it waits there while the owner changes.
+        // Commands locate a directory through its owner, but find a parked one under any owner. So park it while the
+        // owner changes.
         let parked = layout.parked_file(&valid.volume);
         if found != parked {
             self.move_file(&found, &parked).await?;
@@ -114,7 +117,7 @@ impl Files {
         self.move_file(&parked, &own).await
     }
 
-    /// The ledger is at the new place before the directory, so that a crash in between leaves no data without one.
+    /// Moves a file's directory. The state file is written first, so that a crash never leaves data without one.
     pub(super) async fn move_file(&self, from: &Path, to: &Path) -> Result<(), UserError> {
         let layout = &self.options.layout;
         let ledger = self.ledger_of(from).await?.unwrap_or_default();

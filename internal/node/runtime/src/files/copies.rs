@@ -1,4 +1,5 @@
-//! Holds this node's volumes against their records: it refuses a container on a copy that is not valid, and reports what is written.
+//! Reconciles this node's volumes with their records: blocks containers from starting on an invalid copy, and reports
+//! which volumes were written to.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
@@ -16,7 +17,7 @@ use crate::engine::Volume;
 use crate::error::MissingData;
 
 impl Volume {
-    /// Its deployment, and what commands call it after that.
+    /// Returns the deployment and the volume's name within it, as used by commands in `DEPLOYMENT/NAME`.
     pub fn origin(&self) -> (&str, &str) {
         let deployment = self.labels.get(label::DEPLOYMENT).map_or("", String::as_str);
         let key = self.name.strip_prefix(&format!("jaco_{deployment}_")).unwrap_or(given_volume_name(&self.name));
@@ -24,7 +25,7 @@ impl Volume {
     }
 }
 
-/// A volume or a recorded file that this node has.
+/// A volume or recorded file that exists on this node.
 pub(crate) struct Found {
     pub(crate) location: Location,
     pub(crate) volume: Volume,
@@ -32,7 +33,7 @@ pub(crate) struct Found {
 }
 
 impl Files {
-    /// `None` when this node lacks it.
+    /// Finds a volume or recorded file by name. Returns `None` if this node does not have it.
     pub(crate) async fn find(&self, name: &str) -> Result<Option<Found>, UserError> {
         let view = self.store.view();
         let found = if view.unnamed_copy(name).is_some_and(VolumeCopy::is_file) {
@@ -50,12 +51,13 @@ impl Files {
         Ok(Some(Found { location, volume, ledger }))
     }
 
-    /// Whether the node has a volume, and that is not one that was made or emptied for content which has not arrived.
+    /// Whether the volume exists on this node and is not still waiting for its content to arrive.
     pub(crate) async fn has_content(&self, name: &str) -> Result<bool, UserError> {
         Ok(self.find(name).await?.is_some_and(|found| found.ledger.phase.has_content()))
     }
 
-    /// Errors: `data_missing` when a volume of the replica is an older copy, is elsewhere, or had data and is gone.
+    /// Fails with `data_missing` if one of the replica's volumes is outdated, is on another node, or had data and no
+    /// longer exists.
     pub(super) async fn check_copies(
         &self,
         view: &View,
@@ -79,7 +81,8 @@ impl Files {
         if service.reschedule == Reschedule::Always {
             return Ok(());
         }
-        // The replica may have been placed while a move committed. No older copy would be in the way of a new, empty one here.
+        // The replica may have been scheduled while a move was committing. No outdated copy would then prevent it from
+        // creating an empty volume here.
         let path = |copy: &VolumeCopy| copy.owner().map(|owner| owner.data.path().to_owned());
         let is_missed = |copy: &&VolumeCopy| {
             copy.is_written
@@ -93,7 +96,8 @@ impl Files {
         }
     }
 
-    /// The same for an anonymous volume that a container is about to mount. Only the image tells of one that the container before did without.
+    /// Runs the same check for an anonymous volume that a container is about to inherit. If the previous container did
+    /// not mount it, only the image reveals that it is needed.
     pub(crate) async fn check_taken_over(
         &self,
         name: &str,
@@ -105,7 +109,7 @@ impl Files {
         objection.map_or(Ok(()), |objection| Err(MissingData::InvalidCopy { objection }.into()))
     }
 
-    /// The anonymous volumes and files on this node that a replica mounts.
+    /// Returns the anonymous volumes and writable files on this node that a replica mounts.
     pub(super) fn unnamed_of<'v>(
         &self,
         view: &'v View,
@@ -116,7 +120,8 @@ impl Files {
         copies.filter(|copy| !copy.writers.is_empty() && copy.is_taken_by(spec, replica)).collect()
     }
 
-    /// Brings the records of all volumes up to date. So a cluster also gets those of volumes from before its feature level had any.
+    /// Updates the records of all volumes. This also creates records for volumes that predate the feature level that
+    /// introduced them.
     pub(crate) async fn report_volumes(&self) -> Result<(), UserError> {
         let view = self.store.view();
         let mut names: BTreeSet<String> = view
@@ -125,7 +130,7 @@ impl Files {
             .map(|copy| copy.volume.clone())
             .chain(self.volumes_with_ledger())
             .collect();
-        // A node that has joined anew has volumes without ledgers. None can be added while the daemon runs.
+        // A node that rejoined has volumes without state files. No more can appear while the daemon runs.
         let unlisted =
             view.cluster().filter(|cluster| cluster.records_volumes() && !self.has_listed.load(Ordering::Relaxed));
         if let Some(cluster) = unlisted {
@@ -138,7 +143,7 @@ impl Files {
             );
         }
         let mut result = Ok(());
-        // The report of a merge may have failed, so a record with a seed is never final.
+        // Reporting a merge may have failed, so a record with a seed is never final.
         let is_settled = |name: &String| {
             view.copy_on(name, self.node)
                 .is_some_and(|copy| copy.is_written && !copy.is_superseded() && copy.seed.is_none())
@@ -154,12 +159,12 @@ impl Files {
         if !self.store.view().records_volumes() {
             return Ok(());
         }
-        // A removal of the volume must not come between the look and the commit.
+        // The volume must not be removed between the check and the commit.
         let _writing = self.writing.lock(name).await;
         self.report_locked(name).await
     }
 
-    /// The same for a caller that holds the volume's lock.
+    /// Updates a volume's record. The caller must hold the volume's lock.
     pub(crate) async fn report_locked(&self, name: &str) -> Result<(), UserError> {
         let view = self.store.view();
         let found = self.find(name).await?;
@@ -181,7 +186,7 @@ impl Files {
         self.commit_record(&view, name, after).await
     }
 
-    /// Writes or deletes this node's record of a volume, unless that has changed since the view.
+    /// Writes or deletes this node's record of a volume, unless the record has changed since `view`.
     pub(crate) async fn commit_record(
         &self,
         view: &View,
@@ -198,7 +203,7 @@ impl Files {
         jaco_state::commit(&*self.store, transaction).await.map(drop).map_err(|error| error.user_error())
     }
 
-    /// The record of a volume of the cluster that has none, if it may hold data.
+    /// Returns the initial record for a cluster-managed volume that has none, if it may contain data.
     fn first_record(&self, view: &View, volume: &Volume, ledger: Ledger) -> Option<VolumeCopy> {
         let is_of_cluster =
             view.cluster().is_some_and(|cluster| volume.labels.get(label::CLUSTER_ID) == Some(&cluster.cluster_id));
@@ -206,10 +211,11 @@ impl Files {
             return None;
         }
         let state = match ledger.phase {
-            // Content that a restore has put aside is the copy of no volume.
+            // Content that was saved before a restore is not a copy of any volume.
             Phase::InUse if ledger.look.is_some() => return None,
             Phase::InUse => CopyState::Valid,
-            // Both ends of a move look alike. This is the old one if the scheduler has found the data elsewhere.
+            // The source and destination of a move look alike. This is the source if the scheduler has found the data
+            // elsewhere.
             Phase::Moved if view.copies_of(&volume.name).any(|copy| !copy.writers.is_empty()) => CopyState::Older,
             Phase::Moved | Phase::New | Phase::Receiving => return None,
         };

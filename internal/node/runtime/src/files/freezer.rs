@@ -1,4 +1,4 @@
-//! Runs `jacod freezer` in a container, and talks to it as `jaco_guard::freeze` describes.
+//! Runs `jacod freezer` in a container, and speaks the protocol that `jaco_guard::freeze` describes.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use crate::engine::{EngineError, ExecInput, OutputStream};
 
 const SOCKET: &str = "/engine.sock";
 
-/// A line of the freezer.
+/// A status line from the freezer.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Said {
     Frozen,
@@ -31,11 +31,12 @@ pub(crate) struct Freezer {
 }
 
 impl Files {
-    /// Starts a freezer, which waits for its order.
+    /// Starts a freezer, which waits for its command.
     pub(crate) async fn start_freezer(&self) -> Result<Freezer, UserError> {
         let socket = bind(&self.options.engine_socket, SOCKET, false);
         let mut body = self.own_container(&["freezer", SOCKET], vec![socket], Vec::new());
-        // It must be able to kill a process of the runtime that a pause has caught, or else the engine cannot end that pause.
+        // The freezer must be able to kill an OCI runtime process that was caught in a pause, or Docker cannot unpause
+        // the container.
         body.host.namespaces.pid_mode = Some("host".to_owned());
         body.host.namespaces.userns_mode = Some("host".to_owned());
         body.host.privileges.security_opt.push("apparmor=unconfined".to_owned());
@@ -55,13 +56,13 @@ impl Freezer {
         self.send("\n").await;
     }
 
-    /// A freezer that takes no line has ended, which [`Freezer::next`] tells.
+    /// Sends a line. A write error means that the freezer has exited, which [`Freezer::next`] reports.
     async fn send(&mut self, line: &str) {
         drop(self.input.write_all(line.as_bytes()).await);
         drop(self.input.flush().await);
     }
 
-    /// Its next line; `None` when it is gone without one. Cancelling loses nothing.
+    /// Returns the next status, or `None` if the freezer exited without one. Cancel safe.
     pub(crate) async fn next(&mut self) -> Option<Said> {
         loop {
             if let Some(end) = self.unread.iter().position(|byte| *byte == b'\n') {

@@ -1,7 +1,7 @@
-//! Runs `jacod files-helper` in a container, and talks to it as [`jaco_file_copy::helper`] describes.
+//! Runs `jacod files-helper` in a container, and speaks the protocol that [`jaco_file_copy::helper`] describes.
 //!
-//! The image is empty: the container mounts the daemon's program and the host's libraries. It ends and is removed when its input closes, so
-//! also when the daemon dies.
+//! The image is empty: the container mounts the daemon binary and the host's libraries. It exits and is removed when
+//! its input closes, which includes a daemon crash.
 
 use std::path::Path;
 
@@ -29,7 +29,7 @@ const CAPABILITIES: [&str; 5] = ["CHOWN", "DAC_OVERRIDE", "FOWNER", "FSETID", "S
 const MEMORY_BYTES: u64 = 2 << 30;
 const PIECE: usize = 256 * 1024;
 
-/// Data in pieces. An error means that it is incomplete.
+/// A stream of data chunks. An error means that the data is incomplete.
 pub type Pieces<'a> = BoxStream<'a, Result<Bytes, UserError>>;
 
 pub(crate) fn nothing() -> Pieces<'static> {
@@ -44,9 +44,9 @@ pub(super) fn pieces_of(file: std::fs::File) -> Pieces<'static> {
     stream::try_unfold(file.into(), next).boxed()
 }
 
-/// A running helper. After an error it is of no more use.
+/// A running helper container. It is unusable after an error.
 pub(crate) struct Helper {
-    /// The engine's id.
+    /// The container ID.
     pub(super) container: String,
     input: ExecInput,
     output: Frames,
@@ -62,7 +62,7 @@ pub(super) fn root(index: usize) -> String {
 }
 
 impl Files {
-    /// Creates a helper's container, and does not start it. The engine makes the missing sources of `binds` at the start.
+    /// Creates a helper container without starting it. Docker creates the missing sources of `binds` when it starts.
     pub(super) async fn create_helper(&self, mounts: Vec<NewMount>, binds: Vec<String>) -> Result<String, EngineError> {
         self.create_from(self.own_container(&["files-helper"], mounts, binds)).await
     }
@@ -74,12 +74,13 @@ impl Files {
         }
         drop(importing);
         let name = format!("jaco-helper-{:016x}", rand::random::<u64>());
-        // On the host's network it would have the host's name. restic would then judge the locks of other helpers by their process ids.
+        // On the host network, the container would otherwise have the host's name, and restic would check the locks of
+        // other helpers by PID.
         body.hostname = Some(name.clone());
         self.engine.create_container(&name, None, body).await
     }
 
-    /// A container that runs the daemon's program with these arguments.
+    /// Returns the request for a container that runs the daemon binary with these arguments.
     pub(super) fn own_container(
         &self,
         arguments: &[&str],
@@ -107,7 +108,7 @@ impl Files {
             },
             resources: Resources { memory: Some(MEMORY_BYTES), ..Default::default() },
             auto_remove: true,
-            // Its output is the content of volumes.
+            // Disable logging, because the output is volume content.
             log: Some(LogSettings { driver: "none".to_owned(), options: None }),
             ..Default::default()
         };
@@ -123,7 +124,7 @@ impl Files {
         }
     }
 
-    /// Starts a helper. Requests name the locations by their index.
+    /// Starts a helper that mounts these locations. Requests refer to them by index.
     pub(crate) async fn start_helper(&self, locations: Vec<Location>) -> Result<Helper, UserError> {
         let mount = |(index, location)| match location {
             Location::Directory(path) => bind(&path, &root(index), false),
@@ -144,14 +145,14 @@ impl Files {
 }
 
 impl Helper {
-    /// Runs an operation that takes data.
+    /// Runs an operation that consumes data.
     pub(crate) async fn write(
         &mut self,
         index: usize,
         operation: Operation,
         body: Pieces<'_>,
     ) -> Result<Seeded, UserError> {
-        // A failure is answered at once, while the body is still being sent.
+        // The helper reports a failure immediately, while the body is still being sent.
         let reply = async {
             self.output.next().await?;
             self.output.reply().await
@@ -164,7 +165,7 @@ impl Helper {
         Ok(serde_json::from_slice(&pieces.concat()).map_err(HelperError::Encoding)?)
     }
 
-    /// Runs an operation that gives data.
+    /// Runs an operation that produces data.
     pub(crate) async fn read(&mut self, index: usize, operation: Operation) -> Result<Pieces<'_>, UserError> {
         send(&mut self.input, index, operation, nothing()).await?;
         Ok(stream::try_unfold(&mut self.output, |output| async move {

@@ -1,4 +1,4 @@
-//! Says which anonymous volumes and files the containers have, and what their records should be. Pure.
+//! Determines the anonymous volumes and writable file mounts of containers, and the records that they need. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -11,28 +11,29 @@ use jaco_types::{
 
 use crate::engine::Container;
 
-/// The data without a name of one container.
+/// The anonymous volumes and writable file mounts of one container.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Holding {
     pub(super) deployment: DeploymentName,
     service: ServiceName,
     index: OwnerIndex,
-    /// The anonymous volumes that it mounts, by their path.
+    /// The anonymous volumes that the container mounts, by mount path.
     pub(super) mounted: BTreeMap<String, String>,
-    /// Those that no replica mounts: its label remembers them from before feature level 7, or it is a run that has ended.
+    /// Anonymous volumes that no replica mounts: those tracked in the container's label from before feature level 7, or
+    /// those of a finished run.
     pub(super) remembered: BTreeMap<String, String>,
-    /// The directories of its copies of project files, changed or not.
+    /// The directories of the container's copies of project files, modified or not.
     pub(super) files: BTreeSet<PathBuf>,
-    /// The same for a run that has ended.
+    /// The same directories for a finished run.
     pub(crate) left_files: BTreeSet<PathBuf>,
     borrows_volumes: bool,
-    /// It runs, or is about to.
+    /// Whether the container is running or about to start.
     pub(crate) is_up: bool,
 }
 
 impl Holding {
-    /// `None` below feature level 7, and for a container that no later one continues: a spare, or that of `jaco run`.
-    /// The run of a job counts as a replica with the run's number.
+    /// Returns `None` below feature level 7, and for a container that has no successor: a standby replica or a
+    /// `jaco run` container. A job run counts as a replica whose index is the run number.
     pub(crate) fn of(view: &View, node: NodeId, container: &Container) -> Option<Self> {
         if !view.records_volumes() {
             return None;
@@ -59,7 +60,8 @@ impl Holding {
         })
     }
 
-    /// The same for a container that is being removed. A spare or a `jaco run` leaves its data behind then.
+    /// Like `of`, for a container that is being removed. A standby replica or a `jaco run` container then leaves its
+    /// data behind.
     pub(crate) fn at_removal(view: &View, node: NodeId, container: &Container) -> Option<Self> {
         if !view.records_volumes() {
             return None;
@@ -67,7 +69,7 @@ impl Holding {
         if let Some(of_replica) = Holding::of(view, node, container) {
             return Some(of_replica);
         }
-        // A spare has the number of its replica, and so the same files.
+        // A standby has the index of its replica, and therefore the same files.
         let has_own_files = container.label(label::REPLICA_INDEX).parse::<u32>().is_err();
         Some(Holding {
             deployment: DeploymentName::new(container.label(label::DEPLOYMENT)).ok()?,
@@ -91,11 +93,13 @@ impl Holding {
         copy.deployment == self.deployment && copy.owner().is_some_and(is_same)
     }
 
-    /// The record to write for data that this container has; `None` if `stored` is to stay. `own` is the record as if it were the first.
+    /// Returns the record to write for this container's data, or `None` to keep `stored`. `own` is the record to use if
+    /// none exists yet.
     pub(super) fn record(&self, stored: Option<&VolumeCopy>, own: VolumeCopy) -> Option<VolumeCopy> {
         let Some(stored) = stored else { return Some(own) };
         let is_lent = self.borrows_volumes && !own.is_file() && !self.is_owner_of(stored);
-        // At an upgrade the borrower may have reported first, and the lender may never run again.
+        // During an upgrade, the container with `volumes_from` may have reported first, and the volume's owner may
+        // never run again.
         let is_reclaimed = !self.borrows_volumes && !own.is_file() && !self.is_owner_of(stored);
         if stored.is_superseded() || is_lent || !(self.is_up || is_reclaimed) || own.writers.is_empty() {
             return None;
@@ -105,10 +109,11 @@ impl Holding {
     }
 }
 
-/// Whether the owner of an anonymous volume runs without it: its image declares another path now, or its spec mounts something else there.
+/// Whether the owner of an anonymous volume runs without it, because its image declares a different path or its spec
+/// mounts something else there.
 pub(super) fn is_passed_over(view: &View, holdings: &[Holding], copy: &VolumeCopy) -> bool {
     let mut own = holdings.iter().filter(|holding| holding.is_owner_of(copy));
-    // A container on an older copy is about to be replaced by one that mounts the valid copy.
+    // A container on an outdated copy is about to be replaced by one that mounts the valid copy.
     let mut mounted = own.clone().flat_map(|holding| holding.mounted.values());
     !copy.is_file()
         && own.any(|holding| holding.is_up)

@@ -1,5 +1,5 @@
-//! Reports which of the paths that deployments bind exist on this node, so that the scheduler can choose a node that has them. Makes a missing
-//! one at its first use, and records that use.
+//! Reports which bind mount sources exist on this node, so that the scheduler can choose a node that has them. Also
+//! creates a missing host path on first use, and records that use.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -17,19 +17,20 @@ use super::layout::bind;
 
 use crate::plan::Records;
 
-/// The label by which docker compose names the project of a container or a volume.
+/// The label in which Docker Compose stores the project of a container or volume.
 pub(crate) const COMPOSE_PROJECT: &str = "com.docker.compose.project";
-/// Time between two looks for such projects. The events of their containers are not followed.
+/// The interval between polls for Compose projects. The runtime does not subscribe to the events of their containers.
 const COMPOSE_LOOK: Duration = Duration::from_secs(30);
 
-/// The projects that the engine had at one time.
+/// The Compose projects that Docker had at one point in time.
 pub(crate) struct ComposeProjects {
     keys: BTreeSet<String>,
     seen_at: Instant,
 }
 
 impl Files {
-    /// A known path is looked at again only while a deployment that binds it is pending, or while a replica here may make it.
+    /// Reports which host paths exist. A known path is checked again only while a deployment that mounts it is pending,
+    /// or while a replica on this node may create it.
     pub(crate) async fn report_host_paths(&self) -> Result<(), UserError> {
         let view = self.store.view();
         let key = self.node.to_string();
@@ -75,7 +76,7 @@ impl Files {
         self.store.propose(transaction).await.map(drop).map_err(|error| error.user_error())
     }
 
-    /// `None` until the engine has answered.
+    /// Returns the keys of the Compose projects on this node, or `None` until Docker has responded.
     async fn compose_projects(&self) -> Option<BTreeSet<String>> {
         let mut last = self.compose_projects.lock().await;
         if last.as_ref().is_none_or(|last| last.seen_at.elapsed() >= COMPOSE_LOOK)
@@ -87,7 +88,7 @@ impl Files {
         last.as_ref().map(|last| last.keys.clone())
     }
 
-    /// Makes the missing directories of a service that no container has had on this node.
+    /// Creates a service's missing host directories, unless a container has already used them on this node.
     pub(crate) async fn make_host_paths(&self, spec: &DeploymentSpec, service: &ServiceSpec) -> Result<(), UserError> {
         let view = self.store.view();
         let is_new = |path: &&str| spec.paths_to_make.contains(*path) && view.is_first_use(path, service, self.node);
@@ -95,14 +96,15 @@ impl Files {
         for path in paths {
             if self.has_path(Path::new(path)).await == Some(false) {
                 drop(self.run_helper(&self.create_helper(Vec::new(), vec![format!("{path}:/made:ro")]).await?).await?);
-                // Once the use is recorded, the scheduler takes no node that seems to lack the path.
+                // Report the path first: once its use is recorded, the scheduler rejects any node that appears to lack
+                // it.
                 self.report_host_paths().await?;
             }
         }
         Ok(())
     }
 
-    /// Records the paths on which containers of this node have started.
+    /// Records the host paths that started containers on this node have mounted.
     pub(crate) async fn record_host_paths(&self) -> Result<(), UserError> {
         let view = self.store.view();
         if !view.records_volumes() {
@@ -123,7 +125,7 @@ impl Files {
             }
         }
         for (name, first) in used {
-            // The scheduler makes the record of a path when it places a writer.
+            // The scheduler creates a path's record when it places a replica that writes to it.
             let before = view.copy_on(&name, self.node);
             let record = VolumeCopy { is_written: true, ..before.cloned().unwrap_or(first) };
             if before != Some(&record) {
@@ -133,8 +135,9 @@ impl Files {
         Ok(())
     }
 
-    /// The daemon does not see the whole host. The engine does, and refuses to create a container whose bind has no source. `None` while
-    /// the engine is away. After any other error the path counts as present, and the replica shows the error.
+    /// Checks whether a host path exists. The daemon cannot see the entire host file system, but Docker can, and it
+    /// rejects a container with a missing bind source. Returns `None` while Docker is unreachable. After any other
+    /// error the path counts as present, and the replica reports the error.
     async fn has_path(&self, path: &Path) -> Option<bool> {
         match self.create_helper(vec![bind(path, "/probe", true)], Vec::new()).await {
             Ok(container) => {

@@ -1,4 +1,4 @@
-//! Names the directories of a node that hold project files and secrets, and mounts them. Pure.
+//! Defines the directories in which a node stores project files and secrets, and their mounts. Pure.
 
 use std::fmt::Display;
 use std::path::{Path, PathBuf};
@@ -11,28 +11,28 @@ use jaco_types::{
 
 use crate::engine::{MountSource, NewMount};
 
-/// The folder in a replica's directory of secrets that becomes `/run/secrets`.
+/// The subdirectory of a replica's secrets directory that is mounted as `/run/secrets`.
 const SECRETS_FOLDER: &str = "secrets";
 
-/// The two directories below which a node keeps files for containers. Only the daemon's user may enter them.
+/// The two root directories in which a node stores files for containers. Only the daemon's user can access them.
 #[derive(Debug, Clone, Default)]
 pub struct Layout {
-    /// On the disk: project files and ledgers.
+    /// The directory on disk, for project files and state files.
     pub files: PathBuf,
-    /// In memory: secrets and configs.
+    /// The directory on tmpfs, for secrets and configs.
     pub secrets: PathBuf,
 }
 
-/// Something that a helper writes to.
+/// A directory or volume that a helper writes to.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Location {
     Directory(PathBuf),
-    /// By its name in the engine.
+    /// A volume, by its Docker name.
     Volume(String),
 }
 
 impl Location {
-    /// The source of its mount, which is also the key of its lock.
+    /// Returns the mount source, which is also the location's lock key.
     pub(crate) fn source(&self) -> String {
         match self {
             Location::Directory(path) => path.display().to_string(),
@@ -49,7 +49,7 @@ pub(crate) fn bind(source: &Path, target: &str, read_only: bool) -> NewMount {
     }
 }
 
-/// The name of a directory that belongs to one replica and its old copy.
+/// Returns the name of a directory that belongs to one replica and its outgoing container.
 fn own_name(replica: &ReplicaDesired, subject: &str) -> String {
     directory_name(&replica.deployment, &replica.service, &replica.index, subject)
 }
@@ -58,14 +58,14 @@ fn directory_name(deployment: &DeploymentName, service: &ServiceName, index: &dy
     format!("{deployment}@{service}@{}", store_key(&format!("{index} {subject}")))
 }
 
-/// The path of a secret in its replica's directory.
+/// Returns the path of a secret within its replica's directory.
 pub(super) fn secret_file(mount: &SecretMount) -> PathBuf {
     Path::new(&mount.target)
         .strip_prefix(SECRETS_DIRECTORY)
         .map_or_else(|_| store_key(&mount.target).into(), |name| Path::new(SECRETS_FOLDER).join(name))
 }
 
-/// Whether each replica has a copy of its own.
+/// Whether each replica has a private copy of this mount.
 pub(super) fn is_copied(mount: &ProjectMount) -> bool {
     !mount.read_only && matches!(mount.content, Some(ProjectContent::File(_)))
 }
@@ -78,12 +78,12 @@ impl Layout {
         })
     }
 
-    /// The [`Layout::project_directory`] of the replica that owns a file.
+    /// Returns the [`Layout::project_directory`] of the replica that owns a file.
     pub(super) fn owned_file(&self, deployment: &DeploymentName, owner: &DataOwner) -> PathBuf {
         self.files.join(directory_name(deployment, &owner.service, &owner.index, owner.data.path()))
     }
 
-    /// The directory of a recorded file that no replica mounts yet, or any more.
+    /// Returns the directory of a recorded file that no replica currently mounts.
     pub(crate) fn parked_file(&self, name: &str) -> PathBuf {
         self.files.join(name)
     }
@@ -99,7 +99,7 @@ impl Layout {
         }
     }
 
-    /// The location behind the source of a container's mount; `None` for any other path of the node.
+    /// Returns the location that a mount source belongs to, or `None` for any other host path.
     pub(super) fn location_of(&self, source: &str) -> Option<Location> {
         let below = |root: &PathBuf| Some(root.join(Path::new(source).strip_prefix(root).ok()?.iter().next()?));
         match (self.files.is_absolute(), source.starts_with('/')) {
@@ -109,7 +109,7 @@ impl Layout {
         }
     }
 
-    /// The mounts of a container's project files and secrets.
+    /// Returns the mounts for a container's project files and secrets.
     pub(crate) fn mounts(&self, replica: &ReplicaDesired, spec: &ContainerSpec) -> Vec<NewMount> {
         let project = |mount: &ProjectMount| match (self.project_directory(replica, mount), &mount.content) {
             (directory, Some(ProjectContent::File(_))) => {

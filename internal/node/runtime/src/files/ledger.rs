@@ -1,4 +1,4 @@
-//! Records what a directory or a volume holds, in a file beside it that no container sees.
+//! Tracks the content of a directory or volume in a separate state file that containers cannot see.
 
 use std::fs;
 use std::io;
@@ -13,24 +13,25 @@ use serde::{Deserialize, Serialize};
 use super::layout::{Layout, Location};
 use crate::error::FileError;
 
-/// Longest path of a kept file in an observation, characters.
+/// The maximum length of a kept file's path in an observation, in characters.
 const PATH_LETTERS: usize = 200;
 
-/// Number of earlier archives that a ledger remembers. A deployment keeps fewer revisions.
+/// The number of earlier archives that a state file tracks. A deployment retains fewer revisions than this.
 const EARLIER_BLOBS: usize = 32;
 
-/// Where a location is in its life.
+/// The lifecycle phase of a location.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub(crate) enum Phase {
-    /// No container has run on it, so its content may be replaced.
+    /// No container has used it, so its content may be replaced.
     New,
-    /// It may hold data. This is assumed of a volume without a ledger.
+    /// It may contain data. This is assumed for a volume without a state file.
     #[default]
     InUse,
 
-    /// It holds a part of a volume that moves here, or is restored in place of a missing one. No container may start on it.
+    /// It holds part of a volume that is being moved here, or restored to replace a missing one. No container may start
+    /// on it.
     Receiving,
-    /// It is the old or the new end of a move. The store says which of them counts.
+    /// It is the source or destination of a move. The cluster state determines which of them is valid.
     Moved,
 }
 
@@ -40,45 +41,46 @@ impl Phase {
     }
 }
 
-/// The state of one location: a volume, a directory of project files, or the secrets of a replica.
+/// The state of one location: a volume, a directory of project files, or a replica's secrets.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Ledger {
     pub(crate) phase: Phase,
-    /// A restore has begun and may have been cut off.
+    /// Whether a restore has started and may have been interrupted.
     pub(crate) restore_pending: bool,
-    /// It is the copy of a volume of docker compose, and no container has started on it. A newer copy may replace it.
+    /// Whether this is a copy of a Docker Compose volume that no container has used yet. A newer copy may replace it.
     pub(crate) is_from_compose: bool,
-    /// The project's path, for messages.
+    /// The path in the project, for messages.
     pub(crate) path: String,
     /// The archive that was unpacked last.
     pub(crate) blob: Option<BlobId>,
-    /// The archives before that one, the newest first. A rollback may merge them again.
+    /// The previously unpacked archives, newest first. A rollback may merge them again.
     pub(crate) earlier_blobs: Vec<BlobId>,
     pub(crate) seeded: Seeded,
     /// For a replica's copy of a file: its [`stamp`] when it was written.
     pub(crate) copy_stamp: Option<[i64; 3]>,
-    /// For such a copy that has become data: the name of its record.
+    /// For a copy that has become data: the name of its record.
     pub(crate) name: Option<String>,
-    /// For a volume without a name of its own: what it held when it was last looked into. A start makes that void.
+    /// For an anonymous volume or saved content: the last measurement. Starting a container invalidates it.
     pub(crate) look: Option<Look>,
-    /// For content that a restore has replaced: how many hours of the daemon's running time have ended since.
+    /// For content that a restore replaced: the hours of daemon uptime that have elapsed since.
     pub(crate) hours_aside: u32,
-    /// For secrets: the versions in the files.
+    /// For secrets: the versions that the files contain.
     pub(crate) versions: Vec<u64>,
-    /// For secrets: the running container has not been told of these versions.
+    /// For secrets: whether the running container has yet to be signaled about these versions.
     pub(crate) signal_pending: bool,
 }
 
-/// What a volume holds while no container runs on it.
+/// A measurement of a volume's content, taken while no container was running on it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Look {
     pub(crate) is_empty: bool,
-    /// `None` when it has too many files to count.
+    /// The size, or `None` if there are too many files to count.
     pub(crate) bytes: Option<u64>,
 }
 
-/// Size and modification time (seconds, nanoseconds) of the single file in a directory; `None` if that is no regular file.
+/// Returns the size and modification time (seconds, nanoseconds) of the single file in a directory, or `None` if it is
+/// not a regular file.
 pub(super) fn stamp(directory: &Path) -> Option<[i64; 3]> {
     let file = directory.join(SINGLE_FILE).symlink_metadata().ok().filter(fs::Metadata::is_file)?;
     Some([file.len().cast_signed(), file.mtime(), file.mtime_nsec()])
@@ -93,7 +95,7 @@ impl Ledger {
         Ledger { phase, ..Ledger::default() }
     }
 
-    /// The ledger after this archive has been unpacked.
+    /// Returns the state after this archive has been unpacked.
     pub(super) fn with_blob(mut self, blob: &BlobId) -> Self {
         self.earlier_blobs.retain(|earlier| earlier != blob);
         self.earlier_blobs.splice(..0, self.blob.replace(blob.clone()));
@@ -111,7 +113,7 @@ impl Ledger {
         Ok(tokio::task::spawn_blocking(read).await.map_err(FileError::Task)?.map_err(FileError::Io)?)
     }
 
-    /// Returns when the ledger is on the disk.
+    /// Writes the state file atomically, and returns once it is synced to disk.
     pub(crate) async fn write(self, layout: &Layout, location: &Location) -> Result<(), UserError> {
         let path = layout.ledger(location);
         let write = move || {
@@ -130,7 +132,7 @@ impl Ledger {
         Ok(())
     }
 
-    /// Whether a directory holds the copy of a project file that a container has changed, and so must not be deleted.
+    /// Whether a directory holds a copy of a project file that a container has modified, and so must not be deleted.
     pub(super) fn is_changed_copy(&self, directory: &Path) -> bool {
         if self.phase == Phase::Receiving {
             return false;
@@ -141,7 +143,7 @@ impl Ledger {
         is_recorded_as_data || (is_copy && has_changed())
     }
 
-    /// The files that the last update left as a container had changed them, by their paths in the project.
+    /// Returns the project paths of the files that the last update kept because a container had modified them.
     pub(crate) fn kept_paths(&self) -> impl Iterator<Item = String> {
         let whole = |name| if self.copy_stamp.is_some() { self.path.clone() } else { format!("{}/{name}", self.path) };
         self.seeded.kept.iter().map(whole).map(|path| format!("{path:.PATH_LETTERS$}"))

@@ -1,4 +1,4 @@
-//! Brings the project files and the volumes of a replica up to date.
+//! Updates a replica's project files and volumes before its container is created or started.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ use super::layout::{Location, is_copied};
 use super::ledger::{Ledger, Phase, make_private, stamp};
 use crate::error::FileError;
 
-/// When files are provided.
+/// The point in a container's lifecycle at which files are provided.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Moment {
     /// Before the container is created. Its predecessor may still run, so nothing in use is changed.
@@ -20,27 +20,27 @@ pub(crate) enum Moment {
     Start,
 }
 
-/// What a location must hold.
+/// The content that a location must have.
 #[derive(Debug, Clone, Copy)]
 enum Content<'a> {
-    /// Exactly this archive, at first: read-only files, and the data of `--copy-data`.
+    /// Exactly this archive, written once: read-only files, and data from `--copy-data`.
     Once(&'a BlobId),
-    /// This archive at first. Later the choice says whether it is merged with the changes of containers.
+    /// This archive initially. Afterward, the choice determines whether it is merged with changes that containers made.
     Seed(&'a BlobId, Option<SeedChoice>),
     /// Whatever containers write.
     Any,
 }
 
-/// An archive that is to be unpacked into a location.
+/// An archive to unpack into a location.
 struct PendingWrite {
     location: Location,
-    /// The location's ledger, which already names the archive.
+    /// The location's new state, which already refers to the archive.
     ledger: Ledger,
     operation: Operation,
     archive: std::fs::File,
 }
 
-/// The operation that a location needs, with its archive. Pure.
+/// Returns the operation that a location needs, with its archive. Pure.
 fn next_write<'a>(
     ledger: &Ledger,
     content: Content<'a>,
@@ -54,7 +54,8 @@ fn next_write<'a>(
         Content::Once(_) => return Err(FileError::EarlierData { path: ledger.path.clone() }),
         Content::Seed(blob, _) if is_new => Some((Operation::Seed(None), blob)),
         Content::Seed(blob, choice) => {
-            // Without a choice the volume may be a restored one or an older copy, whose seed nobody has compared with this one.
+            // Without a choice, the volume may be a restored or outdated copy whose seed was never compared with this
+            // one.
             let may_merge = choice.map_or(ledger.earlier_blobs.contains(blob), |choice| choice == SeedChoice::Merge);
             (may_merge && moment == Moment::Start).then(|| (Operation::Seed(Some(ledger.seeded.clone())), blob))
         }
@@ -62,7 +63,7 @@ fn next_write<'a>(
 }
 
 impl Files {
-    /// Does nothing but read ledgers when all is in place.
+    /// Prepares all files of a replica. If they are up to date, this only reads the state files.
     pub(crate) async fn provide(
         &self,
         replica: &ReplicaDesired,
@@ -74,12 +75,12 @@ impl Files {
         self.place_files(replica, spec).await?;
         let mut writes = Vec::new();
         let mut locks = Vec::new();
-        // The locks are taken in the order of the map, so two replicas cannot wait for each other.
+        // Locks are taken in map order, so two replicas cannot deadlock.
         for (location, (path, content)) in self.contents(replica, spec, &service.container) {
             if let (Content::Once(blob) | Content::Seed(blob, _), Location::Volume(_), Moment::Create) =
                 (content, &location, moment)
             {
-                // The predecessor is stopped only once the archive is on this node.
+                // Fetch the archive to this node before the previous container is stopped.
                 self.open_blob(blob).await?;
             }
             if moment == Moment::Create && matches!(location, Location::Volume(_)) {
@@ -101,7 +102,7 @@ impl Files {
             }
         }
         self.write_all(writes).await?;
-        // The engine would follow a link here, to any path of the host.
+        // Docker would follow a symlink here to any host path.
         let mut single_files =
             service.container.project_mounts().filter(|mount| matches!(mount.content, Some(ProjectContent::File(_))));
         if let Some(mount) =
@@ -112,7 +113,8 @@ impl Files {
         drop(locks);
         if moment == Moment::Start {
             for key in service.container.volumes() {
-                // A node without a leader must still start its containers. It reports the volume when it has one.
+                // A node without a leader must still start its containers. It reports the volume once there is a
+                // leader.
                 if let Err(error) = self.report_volume(&spec.engine_volume(key)).await {
                     tracing::debug!(replica = %replica.id, %error, "a volume is not recorded as written yet");
                 }
@@ -121,7 +123,7 @@ impl Files {
         self.write_secrets(replica, spec, None).await
     }
 
-    /// The locations of a container, each with its path in the project.
+    /// Returns a container's locations, each with its project path and required content.
     fn contents<'a>(
         &self,
         replica: &ReplicaDesired,
@@ -156,7 +158,7 @@ impl Files {
         self.options.blobs.as_ref().ok_or(FileError::NoBlobs)?.open(blob).await
     }
 
-    /// The ledger of a location, after a restore or a move that was cut off has been dealt with.
+    /// Returns a location's state after recovering from any interrupted restore or move.
     async fn settled_ledger(
         &self,
         replica: &ReplicaDesired,

@@ -1,4 +1,4 @@
-//! Keeps the content that a restore replaces in a volume of its own, and deletes that after a week.
+//! Saves the content that a restore replaces in a separate volume, and deletes it after a week.
 
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
@@ -17,7 +17,7 @@ use crate::error::VolumeError;
 const PREFIX: &str = "jaco-replaced-";
 const KEPT_HOURS: u32 = 7 * 24;
 
-/// When the content of a volume was put aside; `None` for any other volume.
+/// Returns when the content in this volume was saved, or `None` for any other volume.
 pub(super) fn replaced_at_ms(name: &str) -> Option<u64> {
     let (time, key) = name.strip_prefix(PREFIX)?.split_once('-')?;
     // A compose file may give its volume a similar name.
@@ -28,15 +28,15 @@ pub(super) fn replaced_at_ms(name: &str) -> Option<u64> {
     time.parse().ok()
 }
 
-/// Counts the hours in which the daemon runs. The wall clock may be set weeks ahead, and must not decide about a deletion.
+/// Counts hours of daemon uptime. The wall clock may jump weeks ahead, so it must not trigger a deletion.
 #[derive(Default)]
 pub(crate) struct RunningHours {
-    /// The monotonic time at which the present hour began.
+    /// The monotonic time at which the current hour began.
     begun: Mutex<Option<Duration>>,
 }
 
 impl RunningHours {
-    /// Says yes once for each hour, if it is asked that often.
+    /// Returns true once per elapsed hour, provided that it is called at least that often.
     fn has_one_ended(&self, now: Duration) -> bool {
         let mut begun = self.begun.lock().unwrap_or_else(PoisonError::into_inner);
         let has_ended = now.saturating_sub(*begun.get_or_insert(now)) >= Duration::from_hours(1);
@@ -48,13 +48,14 @@ impl RunningHours {
 }
 
 impl Volume {
-    /// When a restore has put its content aside; `None` for any other volume.
+    /// Returns when a restore saved this volume's content, or `None` for any other volume.
     pub fn replaced_at_ms(&self) -> Option<u64> {
         replaced_at_ms(&self.name)
     }
 }
 
-/// A copy of a volume's content. Unless it is confirmed, it is deleted after its drop, since the volume still has that content.
+/// A saved copy of a volume's content. If it is dropped unconfirmed, it is deleted later, because the volume still has
+/// that content.
 pub(crate) struct Aside {
     location: Location,
     bytes: u64,
@@ -62,7 +63,7 @@ pub(crate) struct Aside {
 }
 
 impl Aside {
-    /// Keeps it. This must come just before the content is replaced.
+    /// Keeps the saved copy. Must be called immediately before the content is replaced.
     pub(crate) async fn confirm(self, files: &Files) -> Result<(), UserError> {
         let look = Some(Look { is_empty: false, bytes: Some(self.bytes) });
         Ledger { look, ..Ledger::in_phase(Phase::InUse) }.write(&files.options.layout, &self.location).await
@@ -70,7 +71,7 @@ impl Aside {
 }
 
 impl Files {
-    /// Copies the content of a volume aside, if it has any. `source` is a helper on it.
+    /// Saves a copy of a volume's content, if it has any. `source` is a helper that mounts the volume.
     pub(crate) async fn keep_aside(
         &self,
         name: &str,
@@ -107,7 +108,7 @@ impl Files {
         Ok(Some(Aside { location, bytes: room.used_bytes, _command }))
     }
 
-    /// Fills a location with the content of another, which takes this room.
+    /// Fills a location with the content of another, whose disk usage is given.
     pub(crate) async fn copy_into(
         &self,
         location: &Location,
@@ -132,16 +133,16 @@ impl Files {
         }
     }
 
-    /// Whether replaced content may be deleted. Without a ledger it may not.
+    /// Whether replaced content may be deleted. It may not if it has no state file.
     async fn is_spent(&self, location: &Location) -> Result<bool, UserError> {
         let Some(ledger) = Ledger::read(&self.options.layout, location).await? else { return Ok(false) };
-        // Its first hour was not a whole one.
+        // The first hour that was counted was only a partial one.
         let has_had_its_week = ledger.hours_aside > KEPT_HOURS;
         let was_cut_off = !ledger.phase.has_content();
         Ok(has_had_its_week || was_cut_off)
     }
 
-    /// Deletes replaced content that has had its week, and copies that were cut off. `now` is on the monotonic clock.
+    /// Deletes replaced content that is older than a week, and interrupted copies. `now` is on the monotonic clock.
     pub(crate) async fn remove_expired(&self, now: Duration) -> Result<(), UserError> {
         let has_hour_ended = self.running_hours.has_one_ended(now);
         let names = Vec::from_iter(self.volumes_with_ledger().filter(|name| replaced_at_ms(name).is_some()));
@@ -151,7 +152,7 @@ impl Files {
                 self.count_hour(&location).await?;
             }
 
-            // The first look keeps this loop from taking a lock that would refuse an operator's command.
+            // Check before locking, because holding the lock would make an operator's command fail.
             if self.is_spent(&location).await?
                 && let Some(_command) = self.volume_commands.try_lock(&name)
                 && self.is_spent(&location).await?

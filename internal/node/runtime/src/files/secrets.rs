@@ -1,4 +1,4 @@
-//! Writes the secrets and configs of a replica into memory, from this node's own copy of the store.
+//! Writes a replica's secrets and configs to tmpfs, from this node's local copy of the cluster state.
 
 use std::fs::{self, Permissions};
 use std::io;
@@ -20,12 +20,12 @@ const TMPFS: rustix::fs::FsWord = 0x0102_1994;
 const MAX_REPLICA_BYTES: u64 = 2 << 20;
 
 impl Layout {
-    /// Whether a directory is in memory.
+    /// Whether a directory is on a tmpfs.
     pub fn is_in_memory(directory: &Path) -> bool {
         rustix::fs::statfs(directory).is_ok_and(|found| found.f_type == TMPFS)
     }
 
-    /// The folders belong to the daemon, so that it can delete secrets without the engine.
+    /// Creates the directories for secrets. The daemon owns them, so that it can delete secrets without Docker.
     fn make_secret_folders(&self, directory: &Path, mounts: &[SecretMount]) -> io::Result<()> {
         make_private(&self.secrets)?;
         if self.secrets.symlink_metadata()?.uid() != rustix::process::geteuid().as_raw()
@@ -50,19 +50,19 @@ impl Layout {
     }
 }
 
-/// Secrets must not fill `/run`, which the whole host needs.
+/// Checks that the secrets do not fill `/run`, which the entire host depends on.
 fn check_room(needed: u64, free: u64, size: u64) -> Result<(), SecretError> {
     if needed > MAX_REPLICA_BYTES {
         return Err(SecretError::TooLarge);
     }
-    // A tmpfs without a limit has the size 0.
+    // A tmpfs without a limit reports size 0.
     if free.saturating_sub(needed) < size / 4 {
         return Err(SecretError::NoRoom);
     }
     Ok(())
 }
 
-/// The cluster's secret behind a mount; `None` when the value is in the revision.
+/// Returns the cluster secret that a mount refers to, or `None` if the value is stored in the revision.
 fn external<'a>(view: &'a View, spec: &DeploymentSpec, mount: &SecretMount) -> Result<Option<&'a Secret>, SecretError> {
     let Some(SecretSource::External(name)) = spec.secrets.get(&mount.source).map(|secret| &secret.source) else {
         return Ok(None);
@@ -71,7 +71,8 @@ fn external<'a>(view: &'a View, spec: &DeploymentSpec, mount: &SecretMount) -> R
 }
 
 impl Files {
-    /// Writes the values if their versions have changed. `running` is the container that has the old ones, and may want a signal.
+    /// Writes the values if their versions have changed. `running` is the container that uses the old values and may
+    /// need a signal.
     pub(super) async fn write_secrets(
         &self,
         replica: &ReplicaDesired,

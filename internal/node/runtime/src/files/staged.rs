@@ -1,6 +1,8 @@
-//! Keeps the copy of a volume on the node's own disk, from which a backup is read after the services have gone on.
+//! Manages the staging copy of a volume on the node's disk, from which a backup is read after the services have
+//! resumed.
 //!
-//! A staged copy is never data: its ledger says that it has no content, so nothing lists, mounts or restores it.
+//! A staging copy never counts as data. Its state file marks it as having no content, so nothing lists, mounts or
+//! restores it.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -19,11 +21,11 @@ use crate::error::VolumeError;
 
 const PREFIX: &str = "jaco-staged-";
 const LABEL: &str = "jaco.staged";
-/// The directories of the helper.
+/// The indexes of the helper's mounts.
 const COPY: usize = 0;
 const SOURCE: usize = 1;
 
-/// The name proves nothing, as a compose file may give its volume any.
+/// Whether a volume is a staging copy. This checks the label, because a compose file can give a volume any name.
 pub(crate) fn is_staged(volume: &Volume) -> bool {
     volume.labels.contains_key(LABEL)
 }
@@ -32,9 +34,9 @@ pub(crate) fn staged_name(volume: &str) -> String {
     format!("{PREFIX}{}", store_key(volume))
 }
 
-/// A staged copy. After its drop it is deleted by [`Files::remove_left_staged`].
+/// A staging copy. After it is dropped, [`Files::remove_left_staged`] deletes it.
 pub(crate) struct Staged {
-    /// The name of its source.
+    /// The name of the source volume.
     volume: String,
     location: Location,
     has_source: bool,
@@ -43,7 +45,8 @@ pub(crate) struct Staged {
 }
 
 impl Files {
-    /// Begins a copy of the volume at `source`: with the cached one, or else empty. Without a source it is for another program to write to.
+    /// Starts a copy of the volume at `source`, based on the cached copy if there is one. Without a source, the copy is
+    /// empty, for another process to write to.
     pub(crate) async fn begin_staged(&self, volume: &str, source: Option<Location>) -> Result<Staged, UserError> {
         let name = staged_name(volume);
         let has_source = source.is_some();
@@ -55,7 +58,7 @@ impl Files {
         let labels = cluster.into_iter().chain([(LABEL.to_owned(), "true".to_owned())]).collect();
         match self.engine.volume(&name).await? {
             Some(left) if is_staged(&left) && is_cached => {}
-            // The helper of a daemon that has died may still write to the last copy.
+            // The helper of a crashed daemon may still be writing to the previous copy.
             Some(left) if is_staged(&left) => self.delete_left(&location).await?,
             Some(_) => return Err(VolumeError::StagedNameTaken { name }.into()),
             None => {}
@@ -66,16 +69,16 @@ impl Files {
         Ok(Staged { volume: volume.to_owned(), location, has_source, helper, _command })
     }
 
-    /// Leaves the cached copies that are of no more use to [`Files::remove_left_staged`]. `now` is on the monotonic clock.
+    /// Evicts stale cached copies, so that [`Files::remove_left_staged`] deletes them. `now` is on the monotonic clock.
     pub(crate) fn forget_spent_copies(&self, now: Duration) {
         self.cached.forget_spent(&self.store.view(), self.node, now, free_at);
     }
 
-    /// Deletes all cached copies, for work that needs room. Returns whether there was one.
+    /// Deletes all cached copies to free disk space. Returns whether there were any.
     pub(crate) async fn remove_cached(&self) -> bool {
         let had_any = self.cached.forget_all();
         if had_any {
-            // That work checks its room itself, and the node tries again.
+            // Ignore a failure: the caller checks the free space itself, and the node retries the deletion.
             drop(self.remove_left_staged().await);
         }
         had_any
@@ -84,12 +87,12 @@ impl Files {
     /// Deletes the cached copy of one volume, now or later.
     pub(crate) async fn remove_cached_of(&self, volume: &str) {
         if self.cached.take(&staged_name(volume)) {
-            // The node tries again, and then reports a failure.
+            // The node retries the deletion, and reports a failure then.
             drop(self.remove_left_staged().await);
         }
     }
 
-    /// Deletes the copies that are neither in use nor cached, such as those of backups that were cut off.
+    /// Deletes the copies that are neither in use nor cached, such as those of interrupted backups.
     pub(crate) async fn remove_left_staged(&self) -> Result<(), UserError> {
         for name in self.volumes_with_ledger().filter(|name| name.starts_with(PREFIX)) {
             let location = Location::Volume(name.clone());
@@ -105,14 +108,14 @@ impl Files {
         Ok(())
     }
 
-    /// Deletes a copy that no backup has any more. One that was cancelled between the creation and the start of a helper has left that
-    /// helper, which would never end.
+    /// Deletes a copy that no backup uses. A backup that was canceled between creating and starting a helper leaves
+    /// that helper behind, and it would never exit.
     async fn delete_left(&self, location: &Location) -> Result<(), UserError> {
         for id in self.engine.containers_on(&location.source()).await? {
             let found = self.engine.inspect(&id).await?;
             let Some(helper) = found.filter(|found| !found.label(label::HELPER).is_empty()) else { continue };
             let its_volumes = BTreeSet::from_iter(helper.sources.into_iter().chain(helper.anonymous.into_values()));
-            // The engine may be removing it by itself.
+            // Docker may already be removing it automatically.
             drop(self.engine.remove(&id, &its_volumes).await);
         }
         self.delete_data(location).await
@@ -124,13 +127,13 @@ impl Staged {
         self.location.source()
     }
 
-    /// The room that the source takes, if there is one, and that the disk of the copy has left.
+    /// Returns the disk usage of the source, if there is one, and the free space on the copy's disk.
     pub(crate) async fn measure(&mut self) -> Result<Room, UserError> {
         let of_copy = self.helper.measure(COPY).await?;
         if !self.has_source {
             return Ok(of_copy);
         }
-        // What a cached copy takes is room for this one.
+        // The space that a cached copy occupies is available to this one.
         Ok(Room { free_bytes: of_copy.free_bytes + of_copy.used_bytes, ..self.helper.measure(SOURCE).await? })
     }
 
@@ -142,12 +145,14 @@ impl Staged {
         self.helper.read(COPY, Operation::Pack).await
     }
 
-    /// Leaves it for the next backup if there is ample room, and else deletes it. `now` is on the monotonic clock.
+    /// Caches the copy for the next backup if there is plenty of disk space, and deletes it otherwise. `now` is on the
+    /// monotonic clock.
     pub(crate) async fn cache(mut self, files: &Files, now: Duration) -> Result<(), UserError> {
         let name = self.name();
         let room = self.helper.measure(COPY).await?;
         let mountpoint = files.engine.volume(&name).await?.map(|found| found.mountpoint).unwrap_or_default();
-        // Otherwise the daemon measures another disk than the helper, and would not see this one fill up.
+        // If the results differ, the daemon measures a different disk than the helper, and would not notice this one
+        // filling up.
         let is_watched = free_at(&mountpoint).abs_diff(room.free_bytes) < room.free_bytes / 10;
         let copy = CachedCopy { volume: self.volume.clone(), mountpoint, bytes: room.used_bytes, since: now };
         if is_watched && files.cached.add(name, copy, room.free_bytes) {
@@ -157,7 +162,7 @@ impl Staged {
     }
 
     pub(crate) async fn discard(self, files: &Files) -> Result<(), UserError> {
-        // A helper notices the end of its input only after the round that it is in. One that has ended cannot be killed.
+        // A helper notices EOF on its input only after the current sync pass. The kill fails if it has already exited.
         drop(files.engine.kill(&self.helper.container, "SIGKILL").await);
         files.delete_data(&self.location).await
     }

@@ -1,4 +1,5 @@
-//! Runs the daemon's program in a helper container that has further mounts, and perhaps the host's network (docs/adr/0029).
+//! Runs the daemon binary in a helper container with additional mounts, and optionally on the host network
+//! (docs/adr/0029).
 
 use std::path::PathBuf;
 
@@ -11,28 +12,28 @@ use super::layout::bind;
 use crate::engine::{ExecInput, MountSource, NewMount, OutputStream};
 use crate::error::HelperError;
 
-/// A quarter of a container's usual share of the processors.
+/// A quarter of a container's default CPU shares.
 const CPU_SHARES: u64 = 256;
-/// When the memory runs out, the kernel ends a tool before any service.
+/// When memory runs out, the kernel kills a tool before any service.
 const OOM_SCORE: i64 = 1000;
 
-/// What a tool's container has.
+/// The settings of a tool container.
 #[derive(Debug, Clone, Default)]
 pub struct Tool {
-    /// The arguments of the daemon's program.
+    /// The arguments for the daemon binary.
     pub arguments: Vec<String>,
-    /// Volumes, each with its path in the container and whether it is written to. A missing one is made.
+    /// Volumes, each with its mount path and whether it is writable. A missing volume is created.
     pub volumes: Vec<(String, String, bool)>,
-    /// The same for paths of the node. A missing one is an error.
+    /// Host paths, in the same form. A missing path is an error.
     pub paths: Vec<(PathBuf, String, bool)>,
-    /// Directories of the node that are written to under their own path, and made if they are missing.
+    /// Host directories to mount read-write at the same path. A missing directory is created.
     pub new_directories: Vec<String>,
-    /// Whether it is on the host's network.
+    /// Whether to use the host network.
     pub has_network: bool,
 }
 
 impl Files {
-    /// Returns its standard input and output. It ends with its input.
+    /// Starts a tool and returns its standard input and output. It exits when its input closes.
     pub(crate) async fn start_tool(&self, tool: Tool) -> Result<(ExecInput, Pieces<'static>), UserError> {
         let volume = |(name, target, is_written): (String, String, bool)| NewMount {
             source: MountSource::volume(name),
@@ -46,7 +47,7 @@ impl Files {
         body.network_disabled = Some(!tool.has_network);
         body.host.network.mode = Some(if tool.has_network { "host" } else { "none" }.to_owned());
         body.host.file_systems.tmpfs = [("/tmp".to_owned(), String::new())].into();
-        // Its need for memory grows with the repository, so no limit fits all.
+        // Memory usage grows with the size of the repository, so no fixed limit is suitable.
         body.host.resources = Resources {
             memory: None,
             oom_score_adj: Some(OOM_SCORE),

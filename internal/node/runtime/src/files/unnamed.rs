@@ -1,7 +1,8 @@
-//! Keeps the records of this node's anonymous volumes and changed files, and deletes the anonymous volumes that are left empty.
+//! Maintains the records of this node's anonymous volumes and modified files, and deletes anonymous volumes that were
+//! left empty.
 //!
-//! The rule: **nothing deletes written data unasked.** An anonymous volume counts as written from its first start until a look with its
-//! containers stopped finds it empty. No container is removed before its data has a record.
+//! The rule: **written data is deleted only on request.** An anonymous volume counts as written from its first start
+//! until it is found empty while its containers are stopped. No container is removed before its data has a record.
 
 use std::time::Duration;
 
@@ -16,7 +17,7 @@ use super::ledger::{Ledger, Look};
 pub(super) const MEASURE_LIMIT: Duration = Duration::from_secs(30);
 
 impl Files {
-    /// Brings the records of one container's data up to date.
+    /// Updates the records of one container's data.
     pub(crate) async fn report_holding(&self, holding: &Holding) -> Result<(), UserError> {
         let layout = &self.options.layout;
         let first = |name: &str, data: OwnedData| {
@@ -46,7 +47,7 @@ impl Files {
             let Some((name, path)) = self.name_changed_file(holding, directory).await? else { continue };
             let _writing = self.writing.lock(&name).await;
             self.report_own(holding, first(&name, OwnedData::File(path))).await?;
-            // No replica's directory leads to it.
+            // Park the file, because it belongs to no replica's directory.
             self.move_file(directory, &layout.parked_file(&name)).await?;
         }
         Ok(())
@@ -56,14 +57,14 @@ impl Files {
         let view = self.store.view();
         let name = own.volume.clone();
         let Some(record) = holding.record(view.copy_on(&name, self.node), own) else { return Ok(()) };
-        // The container may be gone by now, and its volume removed.
+        // The container and its volume may have been removed in the meantime.
         if record.is_file() || self.engine.volume(&name).await?.is_some() {
             self.commit_record(&view, &name, Some(record)).await?;
         }
         Ok(())
     }
 
-    /// The same for all containers of the node. A failure for one does not hold up the others.
+    /// Updates the records for all containers on the node. A failure for one does not block the others.
     pub(crate) async fn report_holdings(&self, holdings: &[Holding]) -> Result<(), UserError> {
         let mut result = Ok(());
         for holding in holdings {
@@ -79,7 +80,7 @@ impl Files {
         result
     }
 
-    /// Looks once into each anonymous volume on which no container runs.
+    /// Measures, once, each anonymous volume that no running container mounts.
     pub(crate) async fn look_into_idle(&self, holdings: &[Holding]) -> Result<(), UserError> {
         let view = self.store.view();
         let mut result = Ok(());
@@ -99,7 +100,7 @@ impl Files {
         result
     }
 
-    /// Notes the size of a volume. An empty one does not count as written any more, and is deleted unless it `is_needed`.
+    /// Records the size of a volume. An empty volume no longer counts as written, and is deleted unless it `is_needed`.
     async fn look_into(&self, name: &str, is_needed: bool) -> Result<(), UserError> {
         let layout = &self.options.layout;
         let location = Location::Volume(name.to_owned());
@@ -109,16 +110,17 @@ impl Files {
         let is_busy = || self.volume_commands.try_lock(name).is_none();
         let before = Ledger::read(layout, &location).await?.unwrap_or_default();
         let is_known = before.look.is_some_and(|look| is_needed || !look.is_empty);
-        // A copy from compose waits for its first apply, which must find it.
+        // A copy imported from Compose must survive until its first apply.
         let awaits_first_apply = before.is_from_compose;
         let is_incomplete = !before.phase.has_content() || before.restore_pending;
         if is_known || awaits_first_apply || is_incomplete || is_busy() {
             return Ok(());
         }
-        // No lock is held for this, so that it delays no start and refuses no command.
+        // Measure without a lock, to avoid delaying a start or making a command fail.
         let mut helper = self.start_helper(vec![location.clone()]).await?;
         let mut room = tokio::time::timeout(MEASURE_LIMIT, helper.measure(0)).await.ok().transpose()?;
-        // A removal holds the lock until no container mounts the volume, so it must not be waited for with the helper on it.
+        // A removal holds the lock until no container mounts the volume, so waiting for it while the helper is running
+        // would deadlock.
         let Some(writing) = self.writing.try_lock(name) else { return Ok(()) };
         if room.is_some_and(|room| room.is_empty) {
             room = Some(helper.measure(0).await?);
@@ -131,13 +133,14 @@ impl Files {
         }
         let look = Look { is_empty: room.is_some_and(|room| room.is_empty), bytes: room.map(|room| room.used_bytes) };
         Ledger { look: Some(look), ..ledger }.write(layout, &location).await?;
-        // The record comes first: a written volume that is gone would make its replica wait.
+        // Update the record first: a missing volume that is recorded as written would block its replica.
         self.report_locked(name).await?;
         let is_disposable = look.is_empty && !is_needed;
         if !is_disposable {
             return Ok(());
         }
-        // The removal waits for the end of the helper. A replica may have come during the look, and its start needs the lock.
+        // The removal waits for the helper to exit. A replica may have been created during the measurement, and its
+        // start needs the lock.
         tokio::select! {
             deleted = self.delete_data(&location) => deleted?,
             mounted = self.until_mounted(name) => return mounted,
@@ -146,7 +149,8 @@ impl Files {
         self.forget_unwritten(name).await
     }
 
-    /// Returns if a container that is no helper mounts the volume. Creations take no lock, so it polls.
+    /// Completes once a container other than a helper mounts the volume. It polls, because container creation takes no
+    /// lock.
     async fn until_mounted(&self, name: &str) -> Result<(), UserError> {
         let mut looks = tokio::time::interval(Duration::from_millis(250));
         loop {

@@ -1,4 +1,4 @@
-//! Brings new secrets to running containers, and deletes files that no container needs any more.
+//! Updates the secrets of running containers, and deletes files that no container needs anymore.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -15,7 +15,7 @@ use crate::engine::{EngineError, ProcessState};
 use crate::error::FileError;
 use crate::plan::Records;
 
-/// A helper that has not been started after this time was left behind by a daemon that died.
+/// A helper that has not started within this time was left behind by a crashed daemon.
 const ABANDONED_AFTER_MS: u64 = 300_000;
 
 fn children(directory: &Path) -> Vec<PathBuf> {
@@ -27,12 +27,12 @@ fn volume_of_ledger(path: &Path) -> Option<String> {
 }
 
 impl Files {
-    /// The volumes that have a ledger, by their names in the engine.
+    /// Returns the Docker names of the volumes that have a state file.
     pub(crate) fn volumes_with_ledger(&self) -> impl Iterator<Item = String> + use<> {
         children(&self.options.layout.files).into_iter().filter_map(|path| volume_of_ledger(&path))
     }
 
-    /// A failure for one replica does not hold up the others.
+    /// Writes changed secrets for running replicas. A failure for one replica does not block the others.
     pub(crate) async fn refresh_secrets(&self) -> Result<(), UserError> {
         let view = self.store.view();
         let records = Records::read(&view, self.node);
@@ -51,7 +51,7 @@ impl Files {
         result
     }
 
-    /// The directories of the replicas that are to run here; `None` while the spec of one is missing.
+    /// Returns the directories of the replicas that should run on this node, or `None` while a spec is missing.
     fn wanted_directories(&self) -> Option<BTreeSet<PathBuf>> {
         let view = self.store.view();
         let layout = &self.options.layout;
@@ -67,7 +67,8 @@ impl Files {
         Some(directories.collect())
     }
 
-    /// `is_mounted` says whether a container may mount a directory. A copy that a container has changed is data, and stays.
+    /// Deletes unused directories. `is_mounted` returns whether a container might mount a directory. A copy that a
+    /// container has modified counts as data and is kept.
     pub(crate) async fn remove_unused(&self, is_mounted: impl Fn(&Path) -> bool) -> Result<(), UserError> {
         let layout = &self.options.layout;
         let mut result = Ok(());
@@ -88,7 +89,7 @@ impl Files {
         if !path.is_dir() || is_mounted {
             return Ok(());
         }
-        // While the spec of a replica is missing, any directory may be one of its own.
+        // While a replica's spec is missing, any directory might belong to that replica.
         let may_be_wanted = self.wanted_directories().is_none_or(|wanted| wanted.contains(&path));
         if may_be_wanted {
             return Ok(());
@@ -101,7 +102,7 @@ impl Files {
         self.delete_data(&location).await
     }
 
-    /// Deletes a location with its ledger. The caller holds its lock.
+    /// Deletes a location and its state file. The caller must hold its lock.
     pub(crate) async fn delete_data(&self, location: &Location) -> Result<(), UserError> {
         let layout = &self.options.layout;
         match location {
@@ -114,8 +115,8 @@ impl Files {
                 Ok(())
             }
             Location::Volume(name) => {
-                // The container of a replica or a helper that has just ended is removed a moment later, and no event tells of a helper.
-                // A helper that measures the volume may go on for longer.
+                // Poll, because a replica or helper container that just exited is removed a moment later, and helpers
+                // generate no events. A helper that is measuring the volume may run for longer.
                 let mut attempts = tokio::time::interval(Duration::from_millis(250));
                 let deadline =
                     tokio::time::Instant::now() + crate::container::DEFAULT_GRACE * 2 + super::unnamed::MEASURE_LIMIT;
@@ -130,7 +131,7 @@ impl Files {
         }
     }
 
-    /// Removes what a move that has failed left here.
+    /// Clears the partial copy that a failed move left on this node.
     async fn remove_half_moved(&self, volume: &str) -> Result<(), UserError> {
         let layout = &self.options.layout;
         let location = Location::Volume(volume.to_owned());
@@ -139,7 +140,7 @@ impl Files {
                 .await
                 .is_ok_and(|ledger| ledger.is_some_and(|ledger| ledger.phase == Phase::Receiving))
         };
-        // The first look keeps this loop from taking the lock of a volume in use, which would refuse an operator's command.
+        // Check before locking, because locking a volume that is in use would make an operator's command fail.
         if is_half().await
             && let Some(_no_move) = self.volume_commands.try_lock(volume)
             && is_half().await

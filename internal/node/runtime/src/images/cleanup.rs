@@ -1,4 +1,4 @@
-//! Removes the images that JACO has brought to the engine and that no kept revision needs.
+//! Removes the images that JACO added to Docker and that no retained revision needs.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -11,18 +11,18 @@ use super::NodeImages;
 use super::ledger::{Entries, Entry};
 use crate::engine::{EngineError, Image};
 
-/// An image without a pin stays this long after its last revision, because only its registry could bring it back. A pinned one goes at
-/// once: the image stores keep it for as long.
+/// How long an unpinned image is kept after its last revision, because only its registry could restore it. A pinned
+/// image is removed immediately, since the image store keeps it for that long.
 const UNPINNED_STAYS: Duration = Duration::from_secs(3600);
-/// The same on a disk that is short of room.
+/// The same retention when disk space is low.
 const UNPINNED_STAYS_IF_SHORT: Duration = Duration::from_secs(600);
-/// The time until the engine is asked again about an image that a container uses.
+/// The delay before checking an image again that a container is using.
 const RETRY: Duration = Duration::from_secs(60);
 
-/// What the kept revisions name.
+/// The images that the retained revisions refer to.
 struct Needs {
     pins: BTreeSet<String>,
-    /// The references of services without a pin.
+    /// The image references of services without a pinned digest.
     references: BTreeSet<String>,
 }
 
@@ -45,19 +45,20 @@ impl Needs {
     }
 }
 
-/// Whether the image that the engine has under an entry's name is still the one that JACO has brought.
+/// Whether the image that Docker has under an entry's name is still the one that JACO added.
 fn is_ours(name: &str, entry: &Entry, image: &Image) -> bool {
     let is_same_image = entry.id.as_ref().is_none_or(|id| *id == image.id);
-    // An id stands for an image that has lost its name. Any name that it has now is another entry's, or another user's.
+    // An entry that is keyed by ID refers to an untagged image. Any tag that it has since gained belongs to another
+    // entry or another user.
     let was_named_again = name.starts_with("sha256:") && !image.tags.is_empty();
     is_same_image && !was_named_again
 }
 
 impl NodeImages {
-    /// Removes names from the engine, and returns them. An image goes with its last name.
+    /// Removes unneeded image names from Docker, and returns them. An image is deleted with its last name.
     pub(crate) async fn clean_up(&self, cleanup: Cleanup) -> Result<Vec<String>, UserError> {
         let promised = self.promised();
-        // Mostly there is nothing to do, and neither the leader nor the engine is asked.
+        // Usually there is nothing to do, so avoid querying the leader and Docker.
         if self.due(&Needs::of(&self.store.view(), promised.clone()), cleanup).await.is_empty() {
             return Ok(Vec::new());
         }
@@ -67,7 +68,7 @@ impl NodeImages {
         for reference in &needs.references {
             match self.engine.image(reference).await {
                 Ok(found) => used.extend(found.map(|image| image.id)),
-                // The text is no reference, so no image has it.
+                // The reference is invalid, so no image has it.
                 Err(EngineError::Refused { status: 400, .. }) => {}
                 Err(error) => return Err(error.into()),
             }
@@ -76,7 +77,7 @@ impl NodeImages {
         for (name, entry) in self.due(&needs, cleanup).await {
             let image = self.engine.image(&name).await?.filter(|image| is_ours(&name, &entry, image));
             let is_used = image.as_ref().is_some_and(|image| used.contains(&image.id));
-            // The engine is slow, and an apply or a build may have come meanwhile.
+            // Check again: Docker is slow, and an apply or build may have happened in the meantime.
             let promised = self.promised();
             if Needs::of(&self.store.view(), promised).include(&name, &entry) {
                 continue;
@@ -99,13 +100,13 @@ impl NodeImages {
         Ok(removed)
     }
 
-    /// The digests of the images that an apply is about to name.
+    /// Returns the digests of the images that a pending apply is about to use.
     fn promised(&self) -> BTreeSet<String> {
         let promised = self.images.iter().flat_map(|images| images.promised(&self.store.view()));
         promised.map(|digest| digest.to_string()).collect()
     }
 
-    /// The entries whose time has come.
+    /// Returns the entries that are due for removal.
     async fn due(&self, needs: &Needs, cleanup: Cleanup) -> Entries {
         let is_short = self.images.as_ref().is_some_and(|images| images.is_short_of_room());
         let now = self.clock.monotonic();
@@ -140,7 +141,8 @@ impl NodeImages {
         self.ledger.change(|entries| entries.get_mut(name).map(|entry| entry.next_try = next_try)).await;
     }
 
-    /// Hands the image store the pinned images that have come to the engine in another way, unless it has got them meanwhile.
+    /// Pushes to the image store the pinned images that Docker obtained elsewhere, unless the store has fetched them in
+    /// the meantime.
     pub(crate) async fn store_pulled(&self) {
         let Some(images) = &self.images else { return };
         let waiting = self.ledger.change(|entries| {
@@ -154,7 +156,7 @@ impl NodeImages {
             {
                 tracing::warn!(image = %name, %error, "the engine has not handed an image to the image store");
             }
-            // One attempt: each costs the engine the time to compress the image.
+            // Try only once, because Docker has to compress the image for each attempt.
             self.ledger.change(|entries| entries.get_mut(&name).map(|entry| entry.waits_for_store = false)).await;
         }
     }

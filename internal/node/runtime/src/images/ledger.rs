@@ -1,6 +1,6 @@
-//! Remembers the names that JACO has added to the engine.
+//! Tracks the image names that JACO has added to Docker.
 //!
-//! A ledger that is lost only leaves images behind, so a failure to write it stops no pull.
+//! Losing the inventory only leaves unused images behind, so a failure to write it does not fail a pull.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -13,21 +13,21 @@ use tokio::sync::Mutex;
 
 use crate::files::ledger::make_private;
 
-/// What is known of a name.
+/// The record of one image name.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct Entry {
-    /// The image that JACO gave the name to. Once the name stands for another, it is not JACO's any more. `None` for names that only JACO
-    /// uses.
+    /// The ID of the image that JACO gave this name. Once the name refers to another image, JACO no longer owns it.
+    /// `None` for names that only JACO uses.
     pub(super) id: Option<String>,
-    /// The digest by which revisions name the image.
+    /// The pinned digest by which revisions refer to the image.
     pub(super) pin: Option<String>,
-    /// The engine has pulled the image by itself, and the image store has not got it yet.
+    /// Whether Docker pulled the image directly and the image store does not have it yet.
     pub(super) waits_for_store: bool,
-    /// Since when no revision needs it, on the monotonic clock.
+    /// When the last revision stopped needing the image, on the monotonic clock.
     #[serde(skip)]
     pub(super) unneeded_since: Option<Duration>,
-    /// When the engine is next asked about it, on the monotonic clock.
+    /// When to check the image in Docker again, on the monotonic clock.
     #[serde(skip)]
     pub(super) next_try: Duration,
 }
@@ -58,7 +58,7 @@ impl Ledger {
         self.change(|entries| entries.remove(name)).await;
     }
 
-    /// Changes the entries, and writes them if that changes the file.
+    /// Modifies the entries, and writes the file if its content changed.
     pub(super) async fn change<T>(&self, change: impl FnOnce(&mut Entries) -> T) -> T {
         let mut entries = self.entries.lock().await;
         let before = serde_json::to_vec(&*entries).unwrap_or_default();

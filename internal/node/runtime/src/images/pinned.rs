@@ -1,4 +1,4 @@
-//! Moves images between the engine, the image store and the registries.
+//! Transfers pinned images between Docker, the image store and registries.
 
 use std::sync::Arc;
 
@@ -9,17 +9,17 @@ use super::NodeImages;
 use super::ledger::Entry;
 use crate::engine::{EngineError, Login, ProgressSink};
 
-/// An image that a service names by its digest.
+/// An image that a service pins by digest.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(crate) struct Pinned {
     pub(crate) digest: String,
-    /// Its name on the engine.
+    /// The image name in Docker.
     pub(crate) name: String,
-    /// Its reference at its registry; `None` if it exists only in the cluster.
+    /// The reference in its registry, or `None` if the image exists only in the cluster.
     pub(crate) at_registry: Option<String>,
-    /// The tag that it is the pin of.
+    /// The tag that the digest was resolved from.
     pub(crate) tag: Option<String>,
-    /// How the image store knows it; `None` if that must not or cannot get it.
+    /// The image's identity in the image store, or `None` if the store must not or cannot fetch it.
     pub(crate) stored: Option<Image>,
     pub(crate) may_be_pulled: bool,
 }
@@ -43,7 +43,7 @@ impl Pinned {
     }
 }
 
-/// Why an image has not reached the engine or the image store.
+/// Why an image could not be transferred to Docker or the image store.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum PinnedError {
     #[error(transparent)]
@@ -63,7 +63,8 @@ fn login_of(registry: &Registry) -> Login {
     Login { username: login.username.clone(), password: login.password.clone().into() }
 }
 
-/// The engine only knows that a request to the registry on loopback has failed. The image store knows why.
+/// Returns the most specific error. Docker only knows that a request to the loopback registry failed, but the image
+/// store knows why.
 fn cause(registry: &Registry, error: EngineError) -> PinnedError {
     match registry.failure() {
         Some(failure) if !error.is_unreachable() && !error.lacks_room() => failure.into(),
@@ -72,7 +73,7 @@ fn cause(registry: &Registry, error: EngineError) -> PinnedError {
 }
 
 impl NodeImages {
-    /// Whether the engine has the image. One that somebody else has pulled gets JACO's name.
+    /// Whether Docker has the image. If someone else pulled it, it is tagged with JACO's name.
     pub(crate) async fn has(&self, pinned: &Pinned) -> Result<bool, EngineError> {
         if self.engine.image(&pinned.name).await?.is_some() {
             return Ok(true);
@@ -84,7 +85,7 @@ impl NodeImages {
         self.adopt(pinned, reference).await.map(|()| true)
     }
 
-    /// Names an image that has not come through the image store, and has it handed to that.
+    /// Tags an image that did not come through the image store, and queues it for a push to the store.
     async fn adopt(&self, pinned: &Pinned, reference: &str) -> Result<(), EngineError> {
         self.ledger.insert(&pinned.name, pinned.entry()).await;
         self.engine.tag(reference, &pinned.name).await?;
@@ -93,7 +94,7 @@ impl NodeImages {
         Ok(())
     }
 
-    /// Brings a pinned image to the engine.
+    /// Pulls a pinned image into Docker.
     pub(crate) async fn bring(
         &self,
         pinned: &Pinned,
@@ -114,7 +115,7 @@ impl NodeImages {
                     return pulled;
                 }
                 is_rate_limited |= failure.is_some_and(|failure| failure.is_rate_limited());
-                // That there is no stand-in either says less than the first failure.
+                // Keep the first error, which is more informative than a missing stand-in image.
                 if pulled.is_ok() || form == Form::Original {
                     result = pulled;
                 }
@@ -129,7 +130,7 @@ impl NodeImages {
             result = Ok(self.adopt(pinned, reference).await?);
         }
         result?;
-        // A cleanup during the pull has found no such name, and may have forgotten it.
+        // A cleanup during the pull would not have found the name, and may have dropped its entry.
         self.ledger.change(|entries| _ = entries.entry(pinned.name.clone()).or_insert_with(|| pinned.entry())).await;
         if let Err(error) = self.move_tag(pinned).await {
             tracing::warn!(image = %pinned.name, %error, "the image is here, but has not got its tag");
@@ -155,14 +156,14 @@ impl NodeImages {
         result
     }
 
-    /// Removes a name with the port of a registry on loopback. If that fails, the cleanup does it.
+    /// Removes a temporary name that refers to the loopback registry. If this fails, the cleanup removes it later.
     async fn drop_name(&self, name: &str) {
         if self.engine.remove_image(name).await.is_ok() {
             self.ledger.remove(name).await;
         }
     }
 
-    /// Has the engine pull from a registry.
+    /// Pulls an image directly from its registry.
     pub(crate) async fn pull(
         &self,
         reference: &str,
@@ -174,8 +175,8 @@ impl NodeImages {
         self.give_name(reference, pin, self.engine.pull(reference, platform, login, progress)).await
     }
 
-    /// Gives the image its tag, as a pull of the tag would have: a revision without a pin finds its local copy by that. The tag never goes
-    /// back to an older image, because other containers of the host may use it.
+    /// Tags the image as a pull of the tag would have, because an unpinned revision finds its local image by that tag.
+    /// The tag never moves back to an older image, since other containers on the host may use it.
     async fn move_tag(&self, pinned: &Pinned) -> Result<(), EngineError> {
         let Some(tag) = &pinned.tag else { return Ok(()) };
         let created = async |reference| self.engine.image(reference).await.map(|found| found?.created_at_ms);
@@ -185,7 +186,8 @@ impl NodeImages {
         self.give_name(tag, Some(&pinned.digest), self.engine.tag(&pinned.name, tag)).await
     }
 
-    /// Runs a call that gives an image a name which others may use too. The name becomes JACO's unless it was somebody else's before.
+    /// Runs a call that gives an image a name that others may also use. JACO takes ownership of the name unless someone
+    /// else already owned it.
     async fn give_name(
         &self,
         name: &str,
@@ -201,7 +203,7 @@ impl NodeImages {
         if before.is_some() && !was_ours {
             return Ok(());
         }
-        // The image that had the name may have no other now.
+        // The image that had the name may now be untagged, so track it by ID.
         if let (Some(before), Some(entry)) = (before.filter(|before| *before != after), entry) {
             self.ledger.insert(&before, entry).await;
         }
@@ -209,19 +211,19 @@ impl NodeImages {
         Ok(())
     }
 
-    /// Puts an image of the engine into the image store, and takes it over.
+    /// Pushes a local image to the image store, and takes ownership of it.
     pub(crate) async fn store_image(&self, reference: &str) -> Result<ImageInfo, PinnedError> {
         let images =
             self.images.as_ref().ok_or_else(|| PinnedError::Store("this node has no image store".to_owned()))?;
         let image = self.push(images, reference).await?.into_image().await?;
-        // The name keeps the layers, so that the pull of a replica here finds them.
+        // This name retains the layers, so that a replica's pull on this node reuses them.
         let name = format!("{OWN_IMAGES}/built:{}", image.digest.replace(':', "-"));
         self.ledger.insert(&name, Entry { pin: Some(image.digest.clone()), ..Entry::default() }).await;
         self.engine.tag(reference, &name).await?;
         Ok(image)
     }
 
-    /// Hands the image store a pinned image that the engine has pulled by itself.
+    /// Pushes a pinned image that Docker pulled directly to the image store, as a stand-in for the pinned digest.
     pub(super) async fn store_stand_in(
         &self,
         images: &Arc<Images>,

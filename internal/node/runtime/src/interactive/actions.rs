@@ -1,4 +1,4 @@
-//! Runs the actions of `jaco run`, `cp` and `port-forward`. An action ends when its events are dropped.
+//! Implements `jaco run`, `cp` and `port-forward` on the node. An action stops when its events are dropped.
 
 use std::future::ready;
 use std::net::{IpAddr, SocketAddr};
@@ -20,41 +20,42 @@ use crate::runtime::Runtime;
 const PIECE: usize = 64 * 1024;
 const CONNECT_LIMIT: Duration = Duration::from_secs(5);
 
-/// Work with a container, other than a command in one that runs.
+/// An interactive operation on a container, other than `exec`.
 #[derive(Debug)]
 pub enum Action {
     /// Runs a one-off container with the settings of a service.
     Run {
-        /// The deployment of the service.
+        /// The service's deployment.
         deployment: DeploymentName,
-        /// The revision for which the caller's rights were checked.
+        /// The revision for which the client's permissions were checked.
         revision: u64,
         /// The service.
         service: ServiceName,
-        /// Without a program, that of the service runs.
+        /// The command. If it is empty, the service's command runs.
         command: ExecCommand,
     },
-    /// Puts out a path of a container as a tar archive.
+    /// Streams a container path as a tar archive.
     CopyFrom {
-        /// The engine's id of the container.
+        /// The container ID.
         container: String,
-        /// A file or a directory in it.
+        /// A file or directory in the container.
         path: String,
     },
-    /// Unpacks the input, a tar archive. The first output is the name that the archive's root must have, or empty for its own.
+    /// Extracts the input, a tar archive. The first output is the name that the archive's root must have, or empty to
+    /// keep its name.
     CopyTo {
-        /// The engine's id of the container.
+        /// The container ID.
         container: String,
-        /// A directory that gets the copy, or the path of the copy itself.
+        /// The directory to copy into, or the path of the copy itself.
         path: String,
     },
-    /// Carries one TCP connection to a container.
+    /// Forwards one TCP connection to a container.
     ForwardPort {
-        /// The id of the replica, for the text of an error.
+        /// The replica ID, for error messages.
         replica: String,
-        /// The engine's id of its container.
+        /// The container ID.
         container: String,
-        /// As the caller has sent it. A number above 65,535 is refused.
+        /// The port as the client sent it. A number above 65,535 is rejected.
         port: u32,
     },
 }
@@ -73,7 +74,7 @@ fn input_bytes(inputs: Inputs) -> BoxStream<'static, Bytes> {
     inputs.filter_map(|input| ready(if let Input::Bytes(bytes) = input { Some(bytes.into()) } else { None })).boxed()
 }
 
-/// Starts an action in a task that its events own. A failure is the last event.
+/// Starts an action in a task that the returned event stream owns. A failure is reported as the last event.
 pub fn start_action(runtime: Arc<Runtime>, action: Action, inputs: Inputs) -> Events {
     let (sender, mut events) = mpsc::channel(4);
     let mut task = tokio::task::JoinSet::new();
@@ -88,7 +89,7 @@ pub fn start_action(runtime: Arc<Runtime>, action: Action, inputs: Inputs) -> Ev
     }))
 }
 
-/// Returns the exit code.
+/// Runs an action and returns its exit code.
 async fn serve(runtime: &Runtime, action: Action, inputs: Inputs, output: &Output) -> Result<i32, UserError> {
     let engine = runtime.engine();
     match action {
@@ -121,7 +122,7 @@ async fn serve(runtime: &Runtime, action: Action, inputs: Inputs, output: &Outpu
     Ok(0)
 }
 
-/// Connects the client with a one-off container until that ends.
+/// Relays data between the client and a one-off container until the container exits.
 async fn relay(
     engine: &dyn Engine,
     attached: StartedExec,
@@ -130,7 +131,7 @@ async fn relay(
     output: &Output,
 ) -> Result<i32, UserError> {
     let StartedExec { id, mut input, output: mut printed } = attached;
-    // Errors are ignored, because the container may have closed its input or ended.
+    // Ignore errors, because the container may have closed its input or exited.
     let feed = async {
         while let Some(message) = inputs.next().await {
             match message {
@@ -160,24 +161,24 @@ async fn relay(
     }
 }
 
-/// Where the archive of a copy is unpacked.
+/// Where the archive of a copy is extracted.
 #[derive(Debug, PartialEq)]
 struct Destination<'a> {
-    /// With a slash at its end.
+    /// The directory, with a trailing slash.
     directory: String,
-    /// The name that the client must give to what it copies; empty if that keeps its own.
+    /// The name that the client must give the copied file or directory. Empty to keep its name.
     name: &'a str,
 }
 
 impl Destination<'_> {
-    /// A copy goes into a directory that exists. Any other path names the copy itself.
+    /// Resolves the destination. An existing directory receives the copy, and any other path names the copy itself.
     fn of(path: &str, is_directory: bool) -> Destination<'_> {
         let (directory, name) = if is_directory { (path, "") } else { path.rsplit_once('/').unwrap_or(("", path)) };
         Destination { directory: format!("{directory}/"), name }
     }
 }
 
-/// Where a forwarded connection goes. `address` is that of the replica's container, if it runs and has one.
+/// Returns the target of a forwarded connection. `address` is the container's IP address, if it is running and has one.
 fn socket_address(replica: &str, address: Option<IpAddr>, port: u32) -> Result<SocketAddr, UserError> {
     let (Some(address), Ok(port)) = (address, u16::try_from(port)) else {
         return Err(InteractiveError::NoAddress { replica: replica.to_owned() }.into());
@@ -185,7 +186,7 @@ fn socket_address(replica: &str, address: Option<IpAddr>, port: u32) -> Result<S
     Ok(SocketAddr::new(address, port))
 }
 
-/// Carries one TCP connection, until the container closes it.
+/// Forwards one TCP connection until the container closes it.
 async fn forward(address: SocketAddr, mut input: BoxStream<'static, Bytes>, output: &Output) -> Result<(), UserError> {
     let failed = |error: std::io::Error| UserError::from(InteractiveError::Connection { port: address.port(), error });
     let connected = tokio::time::timeout(CONNECT_LIMIT, tokio::net::TcpStream::connect(address)).await;

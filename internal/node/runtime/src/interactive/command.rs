@@ -1,4 +1,4 @@
-//! Runs the command of `jaco exec`, and carries its input and output.
+//! Runs the command of `jaco exec`, and streams its input and output.
 
 use futures_util::future::BoxFuture;
 use futures_util::{FutureExt, StreamExt, stream};
@@ -10,7 +10,7 @@ use super::{Event, Events, Input, Inputs};
 use crate::engine::{EngineError, ExecCommand, ExecInput, OutputStream};
 use crate::runtime::{ExecHandle, Execution, HangUp, Runtime};
 
-/// Starts a command, as [`Runtime::exec`] does. The events are its output and, last, its exit code.
+/// Starts a command with [`Runtime::exec`]. The events are its output, followed by its exit code.
 ///
 /// Errors: `docker_error`.
 pub async fn start_command(
@@ -32,11 +32,11 @@ fn not_started(error: EngineError) -> UserError {
     error.into()
 }
 
-/// Passes the caller's messages on to the command, and then the end of the input.
+/// Forwards the client's messages to the command, and then closes its input.
 async fn feed(mut input: ExecInput, mut inputs: Inputs, handle: ExecHandle) {
     while let Some(message) = inputs.next().await {
         match message {
-            // Errors are ignored: a command that has closed its input goes on, and its terminal can still change its size.
+            // Ignore errors: a command that closed its input keeps running, and its terminal can still be resized.
             Input::Bytes(bytes) => drop(input.write_all(&bytes).await),
             Input::Size(size) => {
                 if let Err(error) = handle.resize(size).await {
@@ -48,18 +48,19 @@ async fn feed(mut input: ExecInput, mut inputs: Inputs, handle: ExecHandle) {
     drop(input.shutdown().await);
 }
 
-/// A running command. All work is done while its events are polled, so it ends when their stream is dropped.
+/// A running command. All work happens while its events are polled, so it stops when their stream is dropped.
 struct RunningCommand {
-    /// Dropped first: the command must get its signal before its input closes, or it would take half an input for a whole one.
+    /// Dropped first: the command must receive SIGHUP before its input closes, or it would treat truncated input as
+    /// complete.
     hang_up: HangUp,
     output: stream::BoxStream<'static, Result<(OutputStream, bytes::Bytes), EngineError>>,
-    /// Passes the caller's messages on; `None` when there are no more.
+    /// Forwards the client's messages. `None` once they have ended.
     feeding: Option<BoxFuture<'static, ()>>,
     handle: ExecHandle,
 }
 
 impl RunningCommand {
-    /// The next event, and the command when more is to come.
+    /// Returns the next event, and the command if more events follow.
     async fn next(mut self) -> (Result<Event, UserError>, Option<RunningCommand>) {
         match self.next_piece().await {
             Some(Ok((OutputStream::Stdout, bytes))) => (Ok(Event::Stdout(bytes.into())), Some(self)),

@@ -1,13 +1,13 @@
-//! Defines why a command or a forwarded connection fails, and gives each case its code for users.
+//! Defines the errors of commands and forwarded connections, and maps each to an error code.
 
 use jaco_types::{ErrorCode, UserError};
 
 use crate::engine::EngineError;
 
-/// The failures that need more words than the engine's own.
+/// Failures that need more explanation than Docker's own message.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum InteractiveError {
-    /// The engine has no call that takes a command back.
+    /// Docker has no call to cancel an exec.
     #[error("{0}; it may still run the command")]
     StartTimedOut(EngineError),
     #[error("{replica} has no address of its own now; with `network_mode`, name the service whose network it shares")]

@@ -1,4 +1,4 @@
-//! Runs commands in the containers of a Docker engine. `exec` carries their streams, and `exec_process` waits for their processes.
+//! Runs commands in Docker containers. `exec` handles their streams, and `exec_process` waits for their processes.
 
 use bollard::query_parameters::ResizeContainerTTYOptionsBuilder;
 use futures_util::FutureExt;

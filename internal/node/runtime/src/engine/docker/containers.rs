@@ -1,4 +1,4 @@
-//! Creates, starts, stops, describes and removes the containers of a Docker engine.
+//! Creates, starts, stops, inspects and removes Docker containers.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -38,7 +38,7 @@ impl EngineContainers for DockerEngine {
             }
             let call = docker.create_container(Some(options.build()), requests::container(body));
             let created = self.bounded("create container", LONG, call).await?;
-            // Only these say that the engine has dropped a limit which the kernel lacks.
+            // These warnings are the only sign that Docker dropped a limit that the kernel does not support.
             for warning in created.warnings {
                 tracing::warn!(container = name, warning, "the engine has created the container with a warning");
             }
@@ -95,21 +95,21 @@ impl EngineContainers for DockerEngine {
             let found = match self.bounded("inspect", SHORT, call).await {
                 Ok(found) => Some(found),
                 Err(error) if error.is_not_found() => return Ok(()),
-                // A container that the engine cannot describe is removed all the same.
+                // Remove the container even if Docker cannot inspect it.
                 Err(_) => None,
             };
-            // The engine can only remove all anonymous volumes or none. If some stay, the others are removed one by one below.
+            // Docker removes either all anonymous volumes or none. To keep some, remove the others individually below.
             let keeps_some = !kept_volumes.is_empty();
             let options = RemoveContainerOptionsBuilder::new().v(!keeps_some).force(true).build();
             gone_is_fine(self.bounded("remove", LONG, docker.remove_container(container, Some(options))).await)?;
-            // A container that was not described has no known volumes, so none is removed.
+            // If the inspection failed, the volumes are unknown and none is removed.
             let volumes = found.map(|found| mounted_volumes::of_container(&found, keeps_some)).unwrap_or_default();
             for volume in volumes.difference(kept_volumes) {
                 let call = docker.remove_volume(volume, None::<RemoveVolumeOptions>);
                 match gone_is_fine(self.bounded("remove volume", LONG, call).await) {
                     // A conflict means that the replica's next container uses the volume.
                     Ok(()) | Err(EngineError::Conflict { .. }) => {}
-                    // No error: a retry would not find the volume, because its container is gone.
+                    // Do not fail: a retry could not find the volume, because its container is gone.
                     Err(error) => {
                         tracing::warn!(%volume, %error, "a volume that no container has any more is left behind")
                     }

@@ -1,6 +1,6 @@
-//! Converts the engine's answers to our own types.
+//! Converts Docker API responses to this crate's types.
 //!
-//! A missing or invalid field becomes an error or a plain default, never a panic.
+//! A missing or invalid field results in an error or a default value, never a panic.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -21,7 +21,8 @@ use crate::engine::{Container, ContainerEvent, EngineError, Health, Network, Pro
 use crate::last_output;
 use crate::network::{RESOLV_CONF, RESOLV_CONF_SUFFIX};
 
-/// The grace in whole seconds, as the engine takes it. Rounded up, so that a process does not get less time than its spec gives it.
+/// Converts a grace period to whole seconds, as Docker requires. Rounds up, so that a process never has less time than
+/// its spec allows.
 pub(super) fn whole_seconds(grace: Duration) -> i32 {
     let seconds = grace.as_secs() + u64::from(grace.subsec_nanos() > 0);
     i32::try_from(seconds).unwrap_or(i32::MAX)
@@ -53,7 +54,7 @@ pub(super) fn error(socket: &str, operation: &str, error: &Error) -> EngineError
     }
 }
 
-/// The error for an answer whose HTTP status is no success.
+/// Returns the error for a response with an unsuccessful HTTP status.
 pub(super) fn refusal(status: u16, text: &str) -> EngineError {
     let message = shown(text);
     match status {
@@ -63,12 +64,12 @@ pub(super) fn refusal(status: u16, text: &str) -> EngineError {
     }
 }
 
-/// An engine's message as users may see it: without secrets, which it may repeat from a container's command.
+/// Redacts secrets from a Docker error message, which may quote a container's command.
 fn shown(message: &str) -> String {
     hide_secrets(message, None)
 }
 
-/// The innermost cause: the outer ones only say "error trying to connect".
+/// Returns the innermost cause. The outer errors only report "error trying to connect".
 fn deepest(error: &dyn std::error::Error) -> String {
     let mut cause = error;
     while let Some(inner) = cause.source() {
@@ -77,14 +78,15 @@ fn deepest(error: &dyn std::error::Error) -> String {
     cause.to_string()
 }
 
-/// Milliseconds since the Unix epoch; the engine's zero time (year 1) and unreadable texts are `None`.
+/// Parses a timestamp to milliseconds since the Unix epoch. Returns `None` for Docker's zero time (year 1) and for
+/// invalid text.
 pub(super) fn time_ms(text: Option<&str>) -> Option<u64> {
     let time = humantime::parse_rfc3339(text?).ok()?;
     let since = time.duration_since(UNIX_EPOCH).ok()?;
     u64::try_from(since.as_millis()).ok().filter(|&ms| ms > 0)
 }
 
-/// The answer comes from a registry, and is stored and shown, so only what has the usual form is taken.
+/// Accepts only well-formed values, because the response comes from a registry and is stored and displayed.
 pub(super) fn image_info(answer: bollard::models::DistributionInspect) -> Result<jaco_types::ImageInfo, EngineError> {
     const MAX_ARCHITECTURES: usize = 32;
     let is_word = |text: &str| (1..=128).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_alphanumeric());
@@ -93,7 +95,7 @@ pub(super) fn image_info(answer: bollard::models::DistributionInspect) -> Result
         operation: "look up image".to_owned(),
         reason: "no digest in it".to_owned(),
     })?;
-    // The attestations in an index have the system `unknown`.
+    // Attestations in an image index have the OS `unknown`.
     let for_linux = answer.platforms.into_iter().filter(|platform| platform.os.as_deref() == Some("linux"));
     let architectures = for_linux.filter_map(|platform| platform.architecture).filter(|name| is_word(name));
     Ok(jaco_types::ImageInfo { digest, architectures: architectures.take(MAX_ARCHITECTURES).collect() })
@@ -175,11 +177,11 @@ fn process_state(status: Option<ContainerStateStatusEnum>) -> ProcessState {
     }
 }
 
-/// The engine calls a container unhealthy from a pause until its next check passes, and forgets its start period. So only the checks
-/// themselves count here.
+/// Derives the health status from the check log. After a pause, Docker reports a container as unhealthy until its next
+/// check passes, and ignores its start period.
 fn health_by_checks(health: &bollard::models::Health, settings: &HealthConfig, started_at_ms: u64) -> Health {
     const DEFAULT_RETRIES: i64 = 3;
-    /// The engine keeps this many checks, also those of earlier runs.
+    /// Docker keeps this many check results, including those of earlier runs.
     const KEPT_CHECKS: usize = 5;
     let checks_since = |from_ms: u64| {
         health.log.iter().flatten().filter(move |check| time_ms(check.start.as_deref()) >= Some(from_ms))
@@ -232,7 +234,7 @@ fn shares(host: Option<&HostConfig>) -> Vec<String> {
     ids
 }
 
-/// The source of a mount; `None` for a tmpfs and for an anonymous volume.
+/// Returns the source of a mount, or `None` for a tmpfs or an anonymous volume.
 fn source(mount: MountPoint) -> Option<String> {
     match mount.typ.as_deref() {
         Some("tmpfs") => None,
@@ -266,7 +268,7 @@ pub(super) fn network(network: bollard::models::Network) -> Network {
     }
 }
 
-/// An event without a container is an error. Otherwise an engine that sends nonsense would count as working.
+/// Converts an event. An event without a container is an error, or a daemon that sends garbage would appear to work.
 pub(super) fn event(event: EventMessage) -> Result<ContainerEvent, EngineError> {
     let actor = event.actor.unwrap_or_default();
     let container = actor.id.filter(|id| !id.is_empty()).ok_or_else(|| EngineError::Invalid {
@@ -283,10 +285,10 @@ pub(super) fn event(event: EventMessage) -> Result<ContainerEvent, EngineError> 
     Ok(ContainerEvent { container, action, signal, memory_kill_ms })
 }
 
-/// The counters of a container; `None` when it does not run. As in `docker stats`, memory does not include cached files that the kernel
-/// can free at any time.
+/// Returns a container's usage counters, or `None` if it is not running. As in `docker stats`, memory excludes the
+/// reclaimable page cache.
 pub(super) fn counters(answer: ContainerStatsResponse) -> Option<Counters> {
-    // For a container that does not run the engine sends an answer without figures.
+    // For a stopped container, Docker sends a response without statistics.
     let busy = answer.cpu_stats.and_then(|cpu| cpu.cpu_usage?.total_usage).filter(|busy| *busy > 0)?;
     let memory = answer.memory_stats.unwrap_or_default();
     let files = memory.stats.unwrap_or_default();
@@ -297,7 +299,7 @@ pub(super) fn counters(answer: ContainerStatsResponse) -> Option<Counters> {
         networks.values().filter_map(bytes).fold(0_u64, u64::saturating_add)
     };
     let disks = answer.blkio_stats.and_then(|disks| disks.io_service_bytes_recursive).unwrap_or_default();
-    // cgroup v1 writes the operations with a capital letter.
+    // cgroup v1 capitalizes the operation names.
     let moved = |operation: &str| {
         let entries =
             disks.iter().filter(|entry| entry.op.as_ref().is_some_and(|op| op.eq_ignore_ascii_case(operation)));
@@ -314,7 +316,7 @@ pub(super) fn counters(answer: ContainerStatsResponse) -> Option<Counters> {
     })
 }
 
-/// Adds up the progress of a pull from the engine's messages, each of which is about one layer.
+/// Aggregates pull progress from Docker's per-layer messages.
 #[derive(Default)]
 pub(super) struct Layers {
     layers: BTreeMap<String, Layer>,
@@ -360,7 +362,7 @@ mod tests {
     #[test]
     fn a_pause_neither_makes_a_container_unhealthy_nor_ends_its_start_period() {
         use serde_json::json;
-        // The run began at 10:00, and its start period ends at 10:10.
+        // The container started at 10:00, and its start period ends at 10:10.
         for (streak, checks, expected) in [
             (0, &[("10:01", 0)][..], Health::Healthy),
             (2, &[("10:01", 0), ("10:02", 1), ("10:03", 1)], Health::Healthy),

@@ -1,4 +1,4 @@
-//! Asks a Docker engine where its data is, and how large its volumes are.
+//! Queries Docker for its data directories and volume sizes.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,10 +11,10 @@ use super::exec::send;
 use super::{DockerEngine, SHORT};
 use crate::engine::EngineError;
 
-/// The engine looks at every file.
+/// The timeout is long because Docker visits every file.
 const MEASURING_LIMIT: Duration = Duration::from_mins(10);
 const MAX_ANSWER_BYTES: u64 = 32 << 20;
-/// The last API that lists the volumes in `Volumes`. The client library reads only the form of later ones.
+/// The last API version that lists volumes under `Volumes`. The client library only parses the newer format.
 const LAST_API_WITH_LIST: usize = 51;
 
 #[derive(Deserialize)]
@@ -33,12 +33,13 @@ struct MeasuredVolume {
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct UsageData {
-    /// -1 if it is not known.
+    /// -1 if unknown.
     size: i64,
 }
 
 impl DockerEngine {
-    /// Its folders and the limits that it ignores; `None` while the engine does not answer.
+    /// Returns Docker's data directories and the limits that it does not enforce, or `None` while Docker does not
+    /// respond.
     pub async fn info(&self) -> Option<&EngineInfo> {
         let ask = async || {
             let info = self.bounded("info", SHORT, self.client().await?.info()).await?;
@@ -48,8 +49,8 @@ impl DockerEngine {
         self.info.get_or_try_init(ask).await.ok()
     }
 
-    /// The bytes in the files of each volume on the engine's own disk, by its name. It needs no container and no lock, so no command
-    /// waits for it. Engines before 23 measure their images and containers as well.
+    /// Returns the size in bytes of each volume on Docker's local disk, by name. This needs no container or lock, so it
+    /// blocks no command. Docker versions before 23 also measure their images and containers.
     pub async fn volume_sizes(&self) -> Result<BTreeMap<String, u64>, EngineError> {
         let operation = || "system df".to_owned();
         let minor = self.client().await?.client_version().minor_version.min(LAST_API_WITH_LIST);

@@ -1,4 +1,4 @@
-//! Follows the events of a Docker engine's containers, and reads what has happened before the runtime connected.
+//! Streams Docker's container events, and reads the events from before the runtime connected.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -9,7 +9,8 @@ use futures_util::{FutureExt, StreamExt, TryStreamExt, stream};
 use super::{DockerEngine, SHORT, by_label, convert, present};
 use crate::engine::{Call, ContainerEvent, EngineError, EngineEvents, EnginePast};
 
-/// The events that the reconciler needs. The `exec_*` events are left out: they would wake it at every health check.
+/// The events that the reconciler needs. `exec_*` events are excluded, because they would wake it on every health
+/// check.
 const EVENTS: &[&str] = &[
     "create",
     "start",
@@ -62,13 +63,13 @@ impl EngineEvents for DockerEngine {
 }
 
 impl DockerEngine {
-    /// The API has no time of the engine's start. But the engine makes its default network anew at each start that no container has
-    /// survived. `None` when it is configured without that network.
+    /// Returns when the Docker daemon started. The API does not report this, but Docker recreates its default network
+    /// on each start that no container survived. Returns `None` if that network is disabled.
     async fn start_time(&self) -> Result<Option<u64>, EngineError> {
         let docker = self.client().await?;
         let call = docker.inspect_network("bridge", None::<InspectNetworkOptions>);
         let created = present(self.bounded("inspect network", SHORT, call).await)?.and_then(|network| network.created);
-        // Unlike the times of containers, this one is in the machine's time zone.
+        // Unlike container timestamps, this one is in the host's time zone.
         let time = created.and_then(|text| chrono::DateTime::parse_from_rfc3339(&text).ok());
         Ok(time.and_then(|time| u64::try_from(time.timestamp_millis()).ok()))
     }

@@ -1,7 +1,7 @@
-//! Starts commands in containers, and carries their input and output over a connection of its own.
+//! Starts commands in containers, and streams their input and output over a dedicated connection.
 //!
-//! The engine's client library cannot be used for that: when a terminal's output looks like the head of a frame, it would keep the rest of
-//! the output in memory, however long.
+//! The Docker client library is unsuitable: when TTY output looks like a frame header, it buffers the remaining output
+//! in memory without limit.
 
 use std::time::Duration;
 
@@ -17,13 +17,14 @@ use tokio::net::unix::OwnedReadHalf;
 use super::{DockerEngine, SHORT, convert};
 use crate::engine::{EngineError, ExecCommand, OutputStream, StartedExec};
 
-/// Bytes that are read at a time.
+/// The number of bytes to read at a time.
 const PIECE: usize = 32 * 1024;
-/// Longest head of an answer, including the text of a refusal, bytes.
+/// The maximum size in bytes of a response head, including the error text.
 const LONGEST_HEAD: usize = 64 * 1024;
-/// Bytes before each piece of output when there is no terminal: the first is the number of the stream, the last four are the length.
+/// The size of the header before each output chunk when there is no TTY. The first byte is the stream number, and the
+/// last four are the length.
 pub(super) const FRAME_HEAD: usize = 8;
-/// First and longest pause between two checks whether a command has ended.
+/// The initial and maximum delay between polls for a command's exit.
 const FIRST_PAUSE: Duration = Duration::from_millis(10);
 const LONGEST_PAUSE: Duration = Duration::from_secs(1);
 
@@ -44,14 +45,14 @@ impl DockerEngine {
             ..Default::default()
         };
         let created = self.bounded("create exec", SHORT, docker.create_exec(container, options)).await?;
-        // Engines before API 1.42 ignore the size here; the runtime sets it again after the start.
+        // Before API 1.42, Docker ignores this size, so the runtime sets it again after the start.
         let size =
             terminal.map(|size| format!(r#","ConsoleSize":[{},{}]"#, size.rows, size.columns)).unwrap_or_default();
         let body = format!(r#"{{"Detach":false,"Tty":{}{size}}}"#, terminal.is_some());
         self.connect_streams(created.id.clone(), &format!("exec/{}/start", created.id), &body, terminal.is_some()).await
     }
 
-    /// Makes a request whose connection then carries the input and the output of a command or a container.
+    /// Sends a request whose connection is then upgraded to stream the input and output of a command or container.
     pub(super) async fn connect_streams(
         &self,
         id: String,
@@ -67,7 +68,7 @@ impl DockerEngine {
         Ok(StartedExec { id, input: Box::pin(write), output: output.pieces() })
     }
 
-    /// Waits until a command has ended. Asks the engine again and again, because the `exec_*` events are not followed.
+    /// Waits for a command to exit. Polls Docker, because the runtime does not subscribe to `exec_*` events.
     pub(super) async fn exit_code(&self, exec: &str) -> Result<i64, EngineError> {
         let docker = self.client().await?;
         let mut pause = FIRST_PAUSE;
@@ -82,7 +83,7 @@ impl DockerEngine {
     }
 }
 
-/// Sends the request. Returns the connection, which now carries its input and output, and the output that has already been read.
+/// Sends the upgrade request. Returns the upgraded connection and any output that was already read.
 async fn attach(socket: &str, docker: &Docker, path: &str, body: &str) -> Result<(UnixStream, BytesMut), EngineError> {
     let request = format!(
         "POST /v{}/{path} HTTP/1.1\r\nHost: docker\r\nConnection: Upgrade\r\nUpgrade: tcp\r\n\
@@ -93,7 +94,8 @@ async fn attach(socket: &str, docker: &Docker, path: &str, body: &str) -> Result
     send(socket, &request).await
 }
 
-/// Sends a request over a new connection. Returns that after the head of the answer, and what has been read of the rest.
+/// Sends a request over a new connection and reads the response head. Returns the connection and any further bytes that
+/// were already read.
 pub(super) async fn send(socket: &str, request: &str) -> Result<(UnixStream, BytesMut), EngineError> {
     let lost =
         |error: std::io::Error| EngineError::Unreachable { socket: socket.to_owned(), reason: error.to_string() };
@@ -113,18 +115,18 @@ pub(super) async fn send(socket: &str, request: &str) -> Result<(UnixStream, Byt
     }
 }
 
-/// The engine's answer to the start of a command.
+/// Docker's response to the start of a command.
 #[derive(Debug, PartialEq, Eq)]
 enum Answer {
-    /// The answer is incomplete so far.
+    /// The response is still incomplete.
     Partial,
     /// The command has started. Its output begins after `head` bytes.
     Attached { head: usize },
-    /// The command has not started.
+    /// The command did not start.
     Refused { status: u16, text: String },
 }
 
-/// Parses the part of an answer that has been read so far; with `ended` no more of it will come. Pure.
+/// Parses the bytes of a response that were read so far. `ended` means that no more will arrive. Pure.
 fn parse_answer(read: &[u8], ended: bool) -> Answer {
     let head = read.windows(4).position(|four| four == b"\r\n\r\n").map(|at| at + 4);
     let (head, body) = read.split_at(head.unwrap_or(read.len()));
@@ -136,7 +138,7 @@ fn parse_answer(read: &[u8], ended: bool) -> Answer {
     });
     let is_whole = head.ends_with(b"\r\n\r\n");
     match status {
-        // Some engines answer 200, not 101, when they switch protocols.
+        // Some Docker versions respond with 200 instead of 101 when they switch protocols.
         101 | 200 if is_whole => Answer::Attached { head: head.len() },
         _ if ended || (is_whole && length.is_some_and(|length| body.len() >= length)) => {
             Answer::Refused { status, text: String::from_utf8_lossy(body).trim().to_owned() }
@@ -149,9 +151,9 @@ fn parse_answer(read: &[u8], ended: bool) -> Answer {
 struct Output {
     read: OwnedReadHalf,
     buffer: BytesMut,
-    /// Whether the output comes in frames. Without a terminal it does, because two streams share the connection.
+    /// Whether the output is framed. It is without a TTY, because stdout and stderr share the connection.
     framed: bool,
-    /// The stream of the present frame, and how many of its bytes are still to be returned.
+    /// The stream of the current frame, and its number of remaining bytes.
     frame: Option<(OutputStream, usize)>,
     socket: String,
 }
@@ -185,7 +187,7 @@ impl Output {
     }
 }
 
-/// Takes the next piece of output from the buffer, if there is one. Pure.
+/// Takes the next output chunk from the buffer, if there is one. Pure.
 fn take(
     buffer: &mut BytesMut,
     framed: bool,
@@ -235,7 +237,7 @@ mod tests {
         }
     }
 
-    /// The output of a terminal may look like the head of a frame.
+    /// TTY output may look like a frame header.
     #[test]
     fn the_output_of_a_terminal_is_returned_unchanged() {
         let sent = [1, 0, 0, 0, 255, 255, 255, 255, 7];

@@ -1,7 +1,7 @@
-//! Reaches the process and the terminal of a command that may still be starting.
+//! Finds the process and resizes the terminal of a command that may still be starting.
 //!
-//! The engine confirms the start of a command before it has made either of them. On a busy machine they appear seconds
-//! later, and only asking the engine shows when.
+//! Docker confirms the start of a command before it has created either. On a busy host they appear seconds later, which
+//! only polling detects.
 
 use std::time::Duration;
 
@@ -11,11 +11,12 @@ use tokio::time::Instant;
 use super::{DockerEngine, SHORT};
 use crate::engine::{EngineError, TerminalSize};
 
-/// Pause between two checks whether the process exists. It does not grow, because the command's output waits meanwhile.
+/// The interval between polls for the process. There is no backoff, because the command's output is held back in the
+/// meantime.
 const PAUSE: Duration = Duration::from_millis(10);
 
 impl DockerEngine {
-    /// Waits until the command has a process or has ended. The time limit is that of the request that starts it.
+    /// Waits until the command has a process or has exited, with the same timeout as the start request.
     pub(super) async fn process_of(&self, exec: &str) -> Result<Option<i32>, EngineError> {
         let docker = self.client().await?;
         let deadline = Instant::now() + SHORT;
@@ -24,7 +25,7 @@ impl DockerEngine {
             if found.running == Some(false) && found.exit_code.is_some() {
                 return Ok(None);
             }
-            // While the command is starting, its process id is 0. An engine that reports no ids leaves the field out.
+            // The PID is 0 while the command is starting. An engine that reports no PIDs omits the field.
             if found.running == Some(true) && found.pid != Some(0) {
                 return Ok(found.pid.and_then(|process| i32::try_from(process).ok()));
             }
@@ -41,8 +42,8 @@ impl DockerEngine {
             let options = ResizeExecOptions { height: size.rows, width: size.columns };
             self.bounded("resize", SHORT, docker.resize_exec(exec, options))
         };
-        // Asked before the process is known, because Docker holds the request for a while until the terminal exists.
-        // So the size arrives as early as it can, and a command may read it at once.
+        // Try before the process is known, because Docker holds the request for a while until the terminal exists. The
+        // size then arrives as early as possible, for commands that read it immediately.
         let refusal = match resize().await {
             Err(error) if !error.is_unreachable() => error,
             result => return result,

@@ -1,4 +1,4 @@
-//! Copies files into and out of the containers of a Docker engine.
+//! Copies files into and out of Docker containers.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use futures_util::{StreamExt, TryStreamExt};
 use super::{DockerEngine, SHORT, convert, present};
 use crate::engine::{Call, EngineError, EngineFiles};
 
-/// Go's bit for a directory in a file's mode.
+/// The directory bit in Go's file mode.
 const DIRECTORY: u32 = 1 << 31;
 
 impl EngineFiles for DockerEngine {

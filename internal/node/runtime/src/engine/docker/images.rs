@@ -1,4 +1,4 @@
-//! Pulls, pushes, names and removes the images of a Docker engine.
+//! Pulls, pushes, tags and removes Docker images.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -14,23 +14,24 @@ use super::convert::Layers;
 use super::{DockerEngine, LONG, SHORT, convert, gone_is_fine, login, present};
 use crate::engine::{Call, EngineError, EngineImages, Image, Login, ProgressSink, Registries};
 
-/// A pull is given up when no message arrives for this long.
+/// A pull is aborted if Docker sends no message for this long.
 const PULL_SILENCE: Duration = Duration::from_secs(120);
-/// Time limit of a push. The engine compresses each new layer on one processor.
+/// The push timeout. Docker compresses each new layer on a single CPU.
 const PUSH_LIMIT: Duration = Duration::from_secs(30 * 60);
 
 /// An archive without entries.
 const EMPTY_TAR: &[u8] = &[0; 1024];
 
-/// An engine unpacks at most a few hundred megabytes in this time.
+/// Docker unpacks at most a few hundred megabytes in this interval.
 const DISK_LOOK: Duration = Duration::from_millis(100);
 
-/// The free bytes at which a pull is stopped: a twentieth of the disk, at most 1 GiB. On a disk that is fuller it may take half of the rest.
+/// Returns the free bytes below which a pull is aborted: 5% of the disk, up to 1 GiB. On a fuller disk, a pull may use
+/// half of the remaining space.
 fn floor(free: u64, size: u64) -> u64 {
     (size / 20).min(1 << 30).min(free / 2)
 }
 
-/// `space` measures the free and the whole bytes of a disk.
+/// Waits until the free space falls below the minimum. `space` returns a disk's free and total bytes.
 async fn until_below_floor(space: impl Fn() -> Option<(u64, u64)>) {
     let Some(floor) = space().map(|(free, size)| floor(free, size)) else { return std::future::pending().await };
     let mut looks = tokio::time::interval(DISK_LOOK);
@@ -40,8 +41,9 @@ async fn until_below_floor(space: impl Fn() -> Option<(u64, u64)>) {
 }
 
 impl DockerEngine {
-    /// Returns when a pull must give way. A manifest does not tell how large its layers become, and a full disk would stop every
-    /// container of the node. Where the engine's folder cannot be measured it never returns.
+    /// Completes when a pull must be aborted to protect the disk. An image manifest does not list unpacked layer sizes,
+    /// and a full disk would stop every container on the node. Never completes if Docker's data directory cannot be
+    /// measured.
     async fn disk_runs_full(&self) -> EngineError {
         let root = self.info().await.map(|info| info.layer_root.clone()).unwrap_or_default();
         until_below_floor(|| jaco_fs::disk_space(root.as_ref()).ok()).await;
@@ -65,7 +67,7 @@ impl DockerEngine {
         }
         let mut messages = docker.create_image(Some(options.build()), None, login.map(login::credentials));
         let mut layers = Layers::default();
-        // An error arrives as one item of the stream, and more may follow it: the first one is the reason.
+        // Errors arrive as stream items, and more may follow. The first one is the cause.
         let mut failure = None;
         loop {
             let next = tokio::time::timeout(PULL_SILENCE, messages.next()).await.map_err(|_| EngineError::Timeout {
@@ -164,7 +166,7 @@ impl EngineImages for DockerEngine {
     fn remove_image<'a>(&'a self, reference: &'a str) -> Call<'a, ()> {
         Box::pin(async move {
             let docker = self.client().await?;
-            // An image's parents without a name may be another user's build cache.
+            // An image's untagged parents may be another user's build cache.
             let options = RemoveImageOptionsBuilder::new().noprune(true).build();
             let call = docker.remove_image(reference, Some(options), None);
             gone_is_fine(self.bounded("remove image", LONG, call).await.map(drop))
@@ -206,7 +208,7 @@ mod tests {
         const MIB: u64 = 1 << 20;
         for (free, size, left) in [(900, 1000, 49), (40, 1000, 19), (5000, 100_000, 1023)] {
             let begun = Instant::now();
-            // The engine unpacks a mebibyte between two looks.
+            // Docker unpacks 1 MiB between two polls.
             let now_free = || free - u64::try_from(begun.elapsed().as_millis() / DISK_LOOK.as_millis()).unwrap();
             until_below_floor(|| Some((now_free() * MIB, size * MIB))).await;
             assert_eq!(now_free(), left);

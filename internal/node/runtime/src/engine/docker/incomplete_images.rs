@@ -1,7 +1,8 @@
-//! Describes an image that the engine can run, but not inspect.
+//! Reads the configuration of an image that Docker can run but not inspect.
 //!
-//! With the containerd image store, a pull skips a layer that the engine has unpacked from another compression of it (moby/moby#49784). The
-//! inspection of such an image lacks its settings. A container that is made of it has them, so one is made and never started.
+//! With the containerd image store, a pull skips a layer that Docker already unpacked from a differently compressed
+//! blob (moby/moby#49784). Inspecting such an image returns no configuration. A container created from it does have the
+//! configuration, so this module creates one without starting it.
 
 use std::collections::BTreeMap;
 
@@ -15,10 +16,10 @@ use tokio::sync::Mutex;
 use super::{DockerEngine, LONG, SHORT, gone_is_fine};
 use crate::engine::{EngineError, Image};
 
-/// More images than a node runs.
+/// The cache capacity, which exceeds the number of images that a node runs.
 const REMEMBERED: usize = 1024;
 
-/// What the inspection does tell.
+/// The fields that the inspection does return.
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub(super) struct Names {
@@ -33,7 +34,7 @@ pub(super) struct Settings {
     volumes: Vec<String>,
 }
 
-/// The settings that containers have told, by the ids of their images. It is held while such a container exists.
+/// Settings read from temporary containers, by image ID. The lock is held while such a container exists.
 pub(super) type KnownSettings = Mutex<BTreeMap<String, Settings>>;
 
 impl DockerEngine {
@@ -60,11 +61,11 @@ impl DockerEngine {
             let call = docker.remove_container(&name, Some(RemoveContainerOptionsBuilder::new().v(true).build()));
             gone_is_fine(self.bounded("remove", LONG, call).await)
         };
-        // A crash may have left one.
+        // A crash may have left a container with this name.
         remove().await?;
         let body = ContainerCreateBody {
             image: Some(id.to_owned()),
-            // The engine refuses a container without a command, and an image need not have one.
+            // Docker rejects a container without a command, and the image may not define one.
             cmd: Some(vec!["true".to_owned()]),
             network_disabled: Some(true),
             ..Default::default()

@@ -1,4 +1,4 @@
-//! Puts the login of a pull into the form that the engine reads.
+//! Encodes registry credentials in the format that Docker expects.
 
 use bollard::BollardRequest;
 use bollard::auth::DockerCredentials;
@@ -12,8 +12,8 @@ pub(super) fn credentials(login: Login) -> DockerCredentials {
     DockerCredentials { username: Some(login.username), password, ..Default::default() }
 }
 
-/// bollard writes the login in base64's standard alphabet, and the engine reads that for URLs. When a `+` or a `/` comes of a password,
-/// the engine drops the login without a word, and pulls as nobody.
+/// Converts the auth header to URL-safe base64. bollard uses the standard alphabet, but Docker decodes the URL-safe
+/// one. If a password encodes to a `+` or `/`, Docker silently drops the credentials and pulls anonymously.
 pub(super) fn with_url_alphabet(mut request: BollardRequest) -> BollardRequest {
     if let Some(value) = request.headers_mut().get_mut(HEADER) {
         let translated = value.as_bytes().iter().map(|byte| match byte {
@@ -38,7 +38,7 @@ mod tests {
 
     use crate::engine::{DockerEngine, EngineImages, Login};
 
-    /// Answers every call as the one for the version, until one has a login. Returns that.
+    /// Responds to every request as if it were a version request, until one has credentials. Returns those credentials.
     async fn first_login(listener: UnixListener) -> String {
         const VERSION: &str = r#"{"Version":"26.1.5","ApiVersion":"1.45"}"#;
         loop {
@@ -59,7 +59,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let socket = folder.path().join("engine.sock");
         let (listener, engine) = (UnixListener::bind(&socket).unwrap(), DockerEngine::new(socket.to_str().unwrap()));
-        // Three of each in a row meet every position of a group of base64.
+        // Three in a row of each character cover every position in a base64 group.
         let login = Login { username: "ci".to_owned(), password: "???~~~>>>".to_owned().into() };
         let (sent, _) = tokio::join!(first_login(listener), engine.pull("a:1", None, Some(login), Arc::new(|_| {})));
         assert!(!sent.contains(['+', '/']) && sent.contains('-') && sent.contains('_'), "{sent}");

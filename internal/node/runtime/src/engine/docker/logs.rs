@@ -1,6 +1,6 @@
-//! Reads the log of a container over a connection of its own, as the messages that the engine has stored.
+//! Reads a container's log over a dedicated connection, one stored message at a time.
 //!
-//! The engine's client library cannot be used for that: it keeps the output of a terminal in memory until a newline comes, which a progress
+//! The Docker client library is unsuitable: it buffers TTY output in memory until a newline arrives, which a progress
 //! bar never prints.
 
 use bytes::{Buf, BytesMut};
@@ -12,7 +12,7 @@ use super::paced::PacedSocket;
 use super::{DockerEngine, SHORT};
 use crate::engine::{EngineError, EngineLogs, LOG_MESSAGE_BYTES, LogOptions, OutputChunk, OutputStream};
 
-/// No driver stores a message that is nearly this long.
+/// Far larger than any message that a logging driver stores.
 const LONGEST_FRAME: usize = 1 << 20;
 const LONGEST_TIME: usize = 40;
 
@@ -42,7 +42,7 @@ fn read(
     let tail = tail.map_or_else(|| "all".to_owned(), |tail| tail.to_string());
     let container =
         String::from_iter(container.chars().filter(|letter| letter.is_ascii_alphanumeric() || "_.-".contains(*letter)));
-    // In HTTP/1.0 the body comes as it is, and ends with the connection.
+    // With HTTP/1.0, the body is not chunked and ends when the connection closes.
     let request = format!(
         "GET /v{api}/containers/{container}/logs?stdout=1&stderr=1&timestamps=1&follow={follow}&since={since}&tail={tail} HTTP/1.0\r\n\
          Host: docker\r\n\r\n"
@@ -61,7 +61,7 @@ fn read(
 struct Log {
     connection: PacedSocket,
     buffer: BytesMut,
-    /// The log of a terminal has none. `None` before the first byte.
+    /// Whether the log is framed, which a TTY log is not. `None` before the first byte.
     has_frames: Option<bool>,
     socket: String,
 }
@@ -69,7 +69,7 @@ struct Log {
 impl Log {
     async fn next(&mut self) -> Result<Option<OutputChunk>, EngineError> {
         loop {
-            // A frame begins with the number of its stream, and a message with the digits of a year.
+            // A frame starts with its stream number, and an unframed message with the digits of a year.
             self.has_frames = self.has_frames.or(self.buffer.first().map(|byte| *byte < b' '));
             let has_frames = self.has_frames == Some(true);
             if let Some(chunk) = if has_frames { take_frame(&mut self.buffer)? } else { take_message(&mut self.buffer) }
@@ -90,7 +90,8 @@ impl Log {
     }
 }
 
-/// The engine's own complaints come on a third stream, without a time. Pure.
+/// Takes the next complete frame from the buffer. Docker's own errors arrive on a third stream, without a timestamp.
+/// Pure.
 fn take_frame(buffer: &mut BytesMut) -> Result<Option<OutputChunk>, EngineError> {
     let Some(&[kind, _, _, _, a, b, c, d]) = buffer.first_chunk::<FRAME_HEAD>() else { return Ok(None) };
     let length = u32::from_be_bytes([a, b, c, d]) as usize;
@@ -108,7 +109,8 @@ fn take_frame(buffer: &mut BytesMut) -> Result<Option<OutputChunk>, EngineError>
     Ok(Some(OutputChunk { stream, bytes: buffer.split_to(length).freeze() }))
 }
 
-/// The messages of a terminal follow each other without a frame. Each ends with a newline, or at the length at which the engine splits. Pure.
+/// Takes the next message of a TTY log, which is not framed. A message ends with a newline, or at the length at which
+/// Docker splits lines. Pure.
 fn take_message(buffer: &mut BytesMut) -> Option<OutputChunk> {
     let time_bytes = buffer.iter().take(LONGEST_TIME).position(|byte| *byte == b' ').map_or(0, |space| space + 1);
     let longest = time_bytes + LOG_MESSAGE_BYTES;

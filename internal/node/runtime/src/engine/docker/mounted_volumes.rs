@@ -1,6 +1,6 @@
-//! Tells the anonymous volumes of a container from its named ones, by the engine's description of it. Pure.
+//! Distinguishes a container's anonymous volumes from its named volumes, based on its inspection. Pure.
 //!
-//! A volume that was taken over from an earlier container is mounted by its name, and a label on that mount marks it as anonymous.
+//! A volume inherited from an earlier container is mounted by name, and a label on the mount marks it as anonymous.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,8 +14,8 @@ fn is_marked(mount: &Mount) -> bool {
     labels.is_some_and(|labels| labels.contains_key(label::ANONYMOUS))
 }
 
-/// The volumes to delete with a container that the engine does not delete by itself: those that it has taken over or remembers, and with
-/// `all` also those that were made for it.
+/// Returns the volumes to delete with a container that Docker does not delete itself: those that it inherited or
+/// tracks, and with `all` also those that were created for it.
 pub(super) fn of_container(found: &ContainerInspectResponse, all: bool) -> BTreeSet<String> {
     let host = found.host_config.as_ref();
     let labels = found.config.as_ref().and_then(|config| config.labels.clone()).unwrap_or_default();
@@ -27,14 +27,14 @@ pub(super) fn of_container(found: &ContainerInspectResponse, all: bool) -> BTree
     volumes
 }
 
-/// The volumes that a container has taken over from the previous one.
+/// Returns the volumes that a container inherited from its predecessor.
 fn taken_over(host: Option<&HostConfig>) -> Vec<String> {
     let mounts = host.and_then(|host| host.mounts.as_deref()).unwrap_or_default();
     mounts.iter().filter(|mount| is_marked(mount)).filter_map(|mount| mount.source.clone()).collect()
 }
 
-/// A container's anonymous volumes, by their path in it. A volume that a manifest names is not among them, even if its name was made up by
-/// the engine.
+/// Returns a container's anonymous volumes, by mount path. Excludes any volume that the compose file names, even if
+/// Docker generated that name.
 pub(super) fn anonymous(found: &[MountPoint], host: Option<&HostConfig>) -> BTreeMap<String, String> {
     let requested = host.and_then(|host| host.mounts.as_deref()).unwrap_or_default();
     let named: BTreeSet<&String> =

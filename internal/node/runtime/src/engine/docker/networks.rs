@@ -1,4 +1,4 @@
-//! Makes, lists and removes the networks of a Docker engine, and connects containers to them.
+//! Creates, lists and removes Docker networks, and connects containers to them.
 
 use bollard::models::{NetworkConnectRequest, NetworkDisconnectRequest};
 use bollard::query_parameters::{InspectNetworkOptions, ListNetworksOptions, ListNetworksOptionsBuilder};
@@ -7,7 +7,7 @@ use futures_util::FutureExt;
 use super::{DockerEngine, LONG, SHORT, by_label, convert, gone_is_fine, present, requests};
 use crate::engine::{Call, Endpoint, EngineNetworks, Network, NewNetwork};
 
-/// Minor API version of engine 29.
+/// The minor API version of Docker 29.
 const FIRST_API_WITH_NFTABLES: usize = 52;
 
 impl EngineNetworks for DockerEngine {
@@ -32,7 +32,7 @@ impl EngineNetworks for DockerEngine {
             let docker = self.client().await?;
             let call = docker.inspect_network(name, None::<InspectNetworkOptions>);
             let found = present(self.bounded("inspect network", SHORT, call).await)?;
-            // The engine also finds networks by a prefix of their id.
+            // Docker also matches networks by ID prefix.
             Ok(found.map(convert::inspected_network).filter(|network| network.name == name))
         }
         .boxed()
@@ -81,7 +81,7 @@ impl EngineNetworks for DockerEngine {
     fn uses_nftables(&self) -> Call<'_, bool> {
         async move {
             let docker = self.client().await?;
-            // The question starts several programs, so engines that have no choice are not asked.
+            // `docker info` spawns several processes, so skip it for versions that do not support nftables.
             if docker.client_version().minor_version < FIRST_API_WITH_NFTABLES {
                 return Ok(false);
             }

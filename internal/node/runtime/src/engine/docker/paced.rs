@@ -1,7 +1,7 @@
-//! Reads a socket on which the engine sends a flood of short messages, each with a write of its own.
+//! Batches reads from a socket on which Docker sends a flood of short messages, each in a separate write.
 //!
-//! A reader that wakes for each of them costs itself and the engine more than the messages do. So during a flood the socket is not
-//! watched, and is emptied once in a millisecond.
+//! Waking up for each message costs the reader and Docker more than the messages themselves. During a flood, the socket
+//! is therefore deregistered from the reactor and drained once per millisecond.
 
 use std::io::{self, ErrorKind, Read};
 use std::time::Duration;
@@ -13,26 +13,26 @@ use tokio::time::{Instant, sleep};
 
 /// Each followed container has a buffer of this size.
 const READ_BYTES: usize = 8 << 10;
-/// The timer rounds this up to its next millisecond.
+/// The timer rounds this up to the next millisecond.
 const PAUSE: Duration = Duration::from_micros(1);
 
-/// The messages of this time decide how those of the next are awaited.
+/// The message rate in one period determines the read mode for the next.
 const PERIOD: Duration = Duration::from_millis(10);
-/// About what the kernel charges a socket for a message, beside its bytes.
+/// The approximate kernel overhead per message in the socket buffer, in bytes.
 const MESSAGE_COST: usize = 600;
-/// With less, a pause gathers no more than a few short lines.
+/// Below this rate, a delay batches only a few short lines.
 const LEAST_COST_PER_MS: usize = 4 << 10;
-/// Half of what a socket holds. With more, a pause could make the engine wait, which would hide how fast it is.
+/// Half of the socket buffer. Above this rate, a delay could block Docker, which would hide its actual rate.
 const MOST_COST_PER_MS: usize = 104 << 10;
 
 pub(super) struct PacedSocket {
-    /// `None` if it was lost in a change between its two kinds.
+    /// `None` if switching between the two modes failed.
     socket: Option<Socket>,
     pace: Pace,
 }
 
 enum Socket {
-    /// Each write of the engine wakes a thread, also while nobody reads.
+    /// Every write by Docker wakes a thread, even while nothing reads.
     Watched(UnixStream),
     Unwatched(std::os::unix::net::UnixStream),
 }
@@ -42,19 +42,19 @@ impl PacedSocket {
         PacedSocket { socket: Some(Socket::Watched(socket)), pace: Pace::new(Instant::now()) }
     }
 
-    /// The caller knows where a message ends, and reports each.
+    /// Counts one message. The caller reports each, because only it knows the message boundaries.
     pub(super) fn count_message(&mut self, bytes: usize) {
         self.pace.count_message(bytes);
     }
 
-    /// Appends to the buffer, and returns how many bytes. 0 is the end.
+    /// Appends to the buffer and returns the number of bytes read, or 0 at EOF.
     pub(super) async fn read(&mut self, buffer: &mut BytesMut) -> io::Result<usize> {
         buffer.reserve(READ_BYTES);
         loop {
             match self.socket_for_pace()? {
                 Socket::Watched(socket) => return socket.read_buf(buffer).await,
                 Socket::Unwatched(socket) => {
-                    // A socket that is never empty would keep the thread from other tasks.
+                    // Yield, because a socket that is never empty would starve other tasks.
                     tokio::task::coop::consume_budget().await;
                     match read_into(buffer, socket) {
                         Err(error) if error.kind() == ErrorKind::WouldBlock => sleep(PAUSE).await,
@@ -83,11 +83,11 @@ fn read_into(buffer: &mut BytesMut, socket: &mut impl Read) -> io::Result<usize>
     Ok(count)
 }
 
-/// How fast the socket fills. Pure.
+/// Measures how fast the socket fills. Pure.
 struct Pace {
     period_began: Instant,
     cost: usize,
-    /// Of the last whole period.
+    /// The rate in the last complete period.
     cost_per_ms: usize,
 }
 

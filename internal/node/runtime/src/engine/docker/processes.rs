@@ -1,6 +1,6 @@
-//! Asks the kernel whether the process of a container lives.
+//! Asks the kernel whether a container's process is alive.
 //!
-//! An engine that is slow goes on describing a container as running for seconds after its process has ended.
+//! A slow Docker daemon can report a container as running for seconds after its process has exited.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -8,10 +8,11 @@ use bollard::models::ContainerInspectResponse;
 use rustix::io::Errno;
 use rustix::process::{Pid, test_kill_process};
 
-/// The processes of one engine's containers.
+/// Checks the processes of one Docker daemon's containers.
 #[derive(Default)]
 pub(super) struct Processes {
-    /// Whether the engine's process ids are valid here. They are not in another pid namespace, where only the engine's word is left.
+    /// Whether Docker's PIDs are valid in this process. In another PID namespace they are not, and only Docker's status
+    /// is available.
     are_visible: AtomicBool,
 }
 
@@ -21,7 +22,7 @@ fn main_process(container: &ContainerInspectResponse) -> Option<Pid> {
 }
 
 impl Processes {
-    /// Takes note when the process that the engine names is in the container's control group.
+    /// Marks PIDs as valid once a process that Docker reports is found in its container's cgroup.
     pub(super) fn learn(&self, container: &ContainerInspectResponse) {
         if self.are_visible.load(Ordering::Relaxed) {
             return;
@@ -33,7 +34,7 @@ impl Processes {
         }
     }
 
-    /// Whether the engine describes the container as running, and the kernel does not contradict it.
+    /// Whether Docker reports the container as running, and the kernel does not contradict it.
     pub(super) fn lives(&self, container: &ContainerInspectResponse) -> bool {
         let is_running = container.state.as_ref().is_some_and(|state| state.running == Some(true));
         let is_gone = self.are_visible.load(Ordering::Relaxed)
@@ -55,11 +56,11 @@ mod tests {
 
     #[test]
     fn the_kernel_overrules_the_engine_only_where_their_process_ids_agree() {
-        // Above the kernel's highest id.
+        // This PID exceeds the kernel's maximum.
         let (processes, ended) = (Processes::default(), running("c0ffee", 5_000_000));
         processes.learn(&running("of-another-namespace", std::process::id()));
         assert!(processes.lives(&ended));
-        // Every control group has a slash in its path.
+        // Every cgroup path contains a slash.
         let own = running("/", std::process::id());
         processes.learn(&own);
         assert_eq!((processes.lives(&own), processes.lives(&ended)), (true, false));

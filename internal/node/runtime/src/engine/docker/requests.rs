@@ -1,6 +1,6 @@
-//! Converts our descriptions of new containers, networks and volumes to the documents of the engine's API. Pure.
+//! Converts new containers, networks and volumes to Docker API request bodies. Pure.
 //!
-//! Each description is taken apart without `..`, so a new field does not compile until it is sent.
+//! Each struct is destructured without `..`, so a new field does not compile until it is sent.
 
 use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
@@ -184,7 +184,7 @@ fn with_privileges(config: HostConfig, privileges: Privileges) -> HostConfig {
         cap_drop: list(cap_drop),
         group_add: list(group_add),
         security_opt: list(security_opt),
-        // The engine protects its usual paths unless it is given other lists.
+        // Docker masks its default paths unless the request provides other lists.
         masked_paths: opens_system_paths.then(Vec::new),
         readonly_paths: opens_system_paths.then(Vec::new),
         devices: list(devices.into_iter().map(device).collect()),
@@ -278,7 +278,7 @@ fn mount(NewMount { source, target, read_only }: NewMount) -> models::Mount {
         }
         MountSource::Anonymous => of_type(MountType::VOLUME),
         MountSource::TakenOver { name } => {
-            // The engine repeats this label when it describes the container, which tells the volume from a named one.
+            // Docker returns this label on inspection, which distinguishes the volume from a named one.
             let mark = [(label::ANONYMOUS.to_owned(), "true".to_owned())];
             let options = MountVolumeOptions { labels: Some(mark.into()), ..Default::default() };
             models::Mount { source: Some(name), volume_options: Some(options), ..of_type(MountType::VOLUME) }

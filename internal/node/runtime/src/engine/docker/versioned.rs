@@ -1,6 +1,7 @@
-//! Puts the negotiated version of the API into each request.
+//! Adds the negotiated API version to each request path.
 //!
-//! bollard drops it from the path. The engine would then answer in its newest version, which an upgrade may change on all nodes at once.
+//! bollard drops it from the path. Docker would then respond with its newest API version, which an upgrade may change
+//! on all nodes at once.
 
 use bollard::BollardRequest;
 use bollard::errors::Error;
@@ -20,7 +21,7 @@ pub(super) fn with_version(mut request: BollardRequest, ApiVersion(major, minor)
     request
 }
 
-/// Whether the engine refuses the version, as one does that has replaced an older or a newer one.
+/// Whether Docker rejected the API version, as can happen after it was upgraded or downgraded.
 pub(super) fn is_refused(error: &Error) -> bool {
     matches!(error, Error::DockerResponseServerError { status_code: 400, message } if message.contains("client version"))
 }

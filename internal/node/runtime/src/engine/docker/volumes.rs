@@ -1,4 +1,4 @@
-//! Makes, lists and removes the volumes of a Docker engine.
+//! Creates, lists and removes Docker volumes.
 
 use std::collections::{BTreeSet, HashMap};
 

@@ -1,4 +1,4 @@
-//! Runs commands in the containers of the fake engine. A test may play the helper containers on volumes.
+//! Runs commands in the fake engine's containers. Tests can simulate the helper containers that mount volumes.
 
 use bytes::Bytes;
 use futures_util::stream::BoxStream;
@@ -9,8 +9,8 @@ use super::{FakeEngine, missing, mounts, ready, refused};
 use crate::engine::{Call, EngineCommands, EngineError, ExecCommand, OutputStream, StartedExec, TerminalSize};
 
 impl EngineCommands for FakeEngine {
-    /// Knows two programs: `cat` prints its input, and `exit` ends with its argument as exit code. Any other command prints to standard
-    /// error that its program was not found, and ends with 127.
+    /// Supports two commands: `cat` echoes its input, and `exit` exits with its argument as the code. Any other command
+    /// prints "not found" to standard error and exits with code 127.
     fn exec<'a>(&'a self, container: &'a str, command: ExecCommand) -> Call<'a, StartedExec> {
         ready(self.answer(|state, _| {
             let found = state.find(container)?;
@@ -73,7 +73,7 @@ impl EngineCommands for FakeEngine {
     }
 }
 
-/// Size of the buffer of `cat`, bytes.
+/// The buffer size of `cat`, in bytes.
 const ECHO_BYTES: usize = 1024;
 
 fn echo(input: tokio::io::DuplexStream) -> BoxStream<'static, Result<(OutputStream, Bytes), EngineError>> {

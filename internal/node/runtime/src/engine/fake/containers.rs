@@ -1,4 +1,4 @@
-//! Keeps the containers of the fake engine, with their anonymous volumes.
+//! Simulates containers and their anonymous volumes for the fake engine.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};

@@ -1,4 +1,4 @@
-//! Sends the events of the fake engine to their followers.
+//! Sends the fake engine's events to subscribers.
 
 use futures_util::stream::BoxStream;
 use futures_util::{StreamExt, stream};
@@ -15,7 +15,7 @@ impl EngineEvents for FakeEngine {
         _since: u64,
     ) -> BoxStream<'a, Result<ContainerEvent, EngineError>> {
         let ours = move |event: &ContainerEvent| {
-            // The labels of a removed container are gone, so every follower gets its events.
+            // A removed container has no labels, so every subscriber receives its events.
             self.state().containers.get(&event.container).is_none_or(|container| container.label(label) == value)
         };
         stream::unfold((self.events.subscribe(), false), move |(mut receiver, ended)| async move {

@@ -1,4 +1,4 @@
-//! Refuses the calls that copy files: the fake engine has none.
+//! Rejects file copy calls, because the fake engine has no files.
 
 use bytes::Bytes;
 use futures_util::stream::BoxStream;

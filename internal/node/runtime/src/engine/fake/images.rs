@@ -1,4 +1,4 @@
-//! Keeps the images of the fake engine: names, and the ids that they stand for.
+//! Simulates images for the fake engine, as a mapping from references to IDs.
 
 use std::collections::BTreeSet;
 
@@ -8,7 +8,7 @@ use super::{FakeEngine, PullBehaviour, State, missing, ready, refused};
 use crate::engine::{Call, EngineError, EngineImages, Image, Login, ProgressSink, PullProgress, Registries};
 
 impl State {
-    /// The id of the image with this name.
+    /// Returns the ID of the image with this reference.
     pub fn image_id(&self, reference: &str) -> Option<String> {
         let has_come_as = |name: &&String| *name == reference || reference.strip_suffix(":latest") == Some(name);
         self.tags.get(reference).or(self.images.iter().find(has_come_as)).cloned()

@@ -1,4 +1,4 @@
-//! Makes up the output of the containers of the fake engine.
+//! Generates container logs for the fake engine.
 
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -14,7 +14,7 @@ impl EngineLogs for FakeEngine {
         container: &'a str,
         _options: LogOptions,
     ) -> BoxStream<'static, Result<OutputChunk, EngineError>> {
-        // Every container has printed one line: its id.
+        // Every container logs one line: its ID.
         let now = UNIX_EPOCH + Duration::from_millis(self.clock.now_ms());
         let bytes = format!("{} {container}\n", humantime::format_rfc3339_nanos(now)).into();
         stream::iter([Ok(OutputChunk { stream: OutputStream::Stdout, bytes })]).boxed()

@@ -1,4 +1,4 @@
-//! Keeps the networks of the fake engine.
+//! Simulates networks for the fake engine.
 
 use std::net::IpAddr;
 

@@ -1,4 +1,4 @@
-//! Keeps the volumes of the fake engine, which have no files.
+//! Simulates volumes for the fake engine. They contain no files.
 
 use std::collections::BTreeSet;
 
@@ -31,7 +31,7 @@ impl EngineVolumes for FakeEngine {
 
     fn remove_volume(&self, name: &str) -> Call<'_, ()> {
         let mut state = self.state();
-        // A real helper is removed when it ends.
+        // Ignore helper containers, because a real one is removed when it exits.
         let mut others =
             state.containers.values().filter(|container| container.label(jaco_types::label::HELPER).is_empty());
         if others.any(|container| mounts(container, name)) {

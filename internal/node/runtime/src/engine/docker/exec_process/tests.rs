@@ -1,6 +1,6 @@
-//! Tests the wait for a command's process against an engine that needs a given time to start it.
+//! Tests waiting for a command's process against a Docker daemon that is slow to start it.
 //!
-//! The engine is a small server on a socket of the test, and the time is tokio's paused clock.
+//! The daemon is simulated by a small server on a temporary socket, and time is tokio's paused clock.
 
 use serde_json::json;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
@@ -11,10 +11,10 @@ use super::*;
 
 const PROCESS: i32 = 4711;
 const SIZE: TerminalSize = TerminalSize { columns: 80, rows: 24 };
-/// The time that an idle, a busy and an overloaded machine need to start a process.
+/// How long an idle, a busy and an overloaded host take to start a process.
 const DELAYS: [Duration; 3] = [Duration::ZERO, Duration::from_secs(1), Duration::from_secs(15)];
 
-/// What the engine knows of the command.
+/// The command's state in the simulated daemon.
 #[derive(Clone, Copy)]
 enum State {
     Starting,
@@ -22,7 +22,7 @@ enum State {
     Ended,
 }
 
-/// An engine with one command, whose start it has just confirmed.
+/// A simulated Docker daemon with one command, whose start it has just confirmed.
 struct SlowEngine {
     engine: DockerEngine,
     begun: Instant,
@@ -31,7 +31,7 @@ struct SlowEngine {
 }
 
 impl SlowEngine {
-    /// The command is starting for `delay`, and is in the state `then` afterwards.
+    /// Creates the daemon. The command is starting for `delay`, and is in the state `then` afterward.
     fn new(delay: Duration, then: State) -> Self {
         let folder = tempfile::tempdir().unwrap();
         let socket = folder.path().join("engine.sock");
@@ -44,8 +44,8 @@ impl SlowEngine {
                 answer(connection, if begun.elapsed() < delay { State::Starting } else { then }).await;
             }
         });
-        // The paused clock jumps to the next timer whenever all tasks wait, also for a socket. Without a near timer
-        // it would jump to the time limit of the call.
+        // The paused clock jumps to the next timer whenever all tasks wait, even on a socket. Without a near timer, it
+        // would jump to the call's timeout.
         tasks.spawn(async {
             loop {
                 tokio::time::sleep(Duration::from_millis(1)).await;
