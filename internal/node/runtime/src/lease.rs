@@ -1,9 +1,10 @@
-//! Decides whether exclusive replicas may run on this node, by its lease, its slots and its guard.
+//! Decides whether exclusive replicas may run on this node, based on its lease, its slots and its guard.
 //!
 //! Invariants:
-//! - an exclusive container is started only while the lease holds, the guard knows the container, and the cluster has just confirmed that
-//!   the slot belongs to this node ([`StartRight`]);
-//! - an exclusive container that is up without lease or slot is stopped within the time that the leader waits for it.
+//! - An exclusive container is started only while the lease is valid, the guard knows the container, and the cluster
+//!   has just confirmed that this node owns the slot ([`StartRight`]).
+//! - An exclusive container that is running without a lease or slot is stopped within the time that the leader waits
+//!   for it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,34 +23,36 @@ mod start;
 
 pub(crate) use start::{StartDenied, StartRight};
 
-/// An exclusive container is started only if the lease holds for at least this much longer, because the engine needs time to start it.
+/// An exclusive container is started only if the lease is valid for at least this much longer, because Docker needs
+/// time to start it.
 const START_MARGIN_MS: u64 = 1_000;
-/// Part of the time to stop that is kept for the SIGKILL at its end to take effect.
+/// The part of the stop deadline that is reserved for the final SIGKILL to take effect.
 const STOP_MARGIN_MS: u64 = 1_000;
 
-/// A lease as the leader gave it.
+/// A lease granted by the leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Lease {
-    /// Its end, on the boot-time clock.
+    /// The expiry time, on the boot-time clock.
     pub until: Duration,
-    /// Every exclusive container must be stopped within this time after the lease's end, or within its own time to stop if that is
-    /// shorter.
+    /// Every exclusive container must be stopped within this time after the lease expires, or within its own stop
+    /// timeout if that is shorter.
     pub stop_within: Duration,
 }
 
 impl Lease {
-    /// Whether the lease holds long enough after `boot`, a time of the boot-time clock, for the engine to start a container.
+    /// Whether the lease is valid long enough after `boot`, a time on the boot-time clock, for Docker to start a
+    /// container.
     pub(crate) fn covers_start(&self, boot: Duration) -> bool {
         boot.saturating_add(Duration::from_millis(START_MARGIN_MS)) < self.until
     }
 }
 
-/// The newest lease of this node. Clones share it.
+/// A shared handle to this node's latest lease.
 #[derive(Debug, Clone, Default)]
 pub struct LeaseHandle(Arc<watch::Sender<Option<Lease>>>);
 
 impl LeaseHandle {
-    /// Takes a new lease; a lease that ends earlier than the known one changes nothing.
+    /// Stores a new lease, unless it expires earlier than the current one.
     pub fn renew(&self, lease: Lease) {
         self.0.send_if_modified(|known| {
             let is_newer = known.is_none_or(|known| known.until < lease.until);
@@ -60,7 +63,7 @@ impl LeaseHandle {
         });
     }
 
-    /// The newest lease; it may have ended.
+    /// Returns the latest lease, which may have expired.
     pub fn get(&self) -> Option<Lease> {
         *self.0.borrow()
     }
@@ -70,56 +73,59 @@ impl LeaseHandle {
     }
 }
 
-/// The lease and the containers that a guard watches.
+/// The guard's instructions: the lease, and the containers to stop when it expires.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct GuardOrders {
-    /// The lease; `None` when there is none.
+    /// The lease, if there is one.
     pub lease: Option<Lease>,
-    /// Exclusive containers by engine id, each with its own time to stop after the lease's end. [`Lease::stop_within`] counts if it is
-    /// shorter.
+    /// The exclusive containers by ID, each with its stop timeout after the lease expires. [`Lease::stop_within`]
+    /// applies if it is shorter.
     pub containers: BTreeMap<String, Duration>,
 }
 
-/// A separate process that stops exclusive containers when the lease ends, even if this process hangs or dies.
+/// A separate process that stops exclusive containers when the lease expires, even if this process hangs or crashes.
 pub trait Guard: Send + Sync + 'static {
-    /// The last orders that the guard got since the machine booted, also from an earlier process of this daemon.
+    /// Returns the last orders that the guard received since the host booted, including those from an earlier daemon
+    /// process.
     fn orders(&self) -> GuardOrders;
-    /// Gives the guard new orders. On return the guard has them, and keeps them when this process dies. Must be quick, because the loop
-    /// waits for it.
+    /// Sends the guard new orders. On return, the guard has them and keeps them even if this process crashes. Must be
+    /// fast, because it blocks the control loop.
     ///
     /// # Errors
-    /// The reason why there is no guard; until there is one, no exclusive replica is started.
+    /// Returns why the guard is unavailable. No exclusive replica is started until it is available.
     fn set_orders(&self, orders: &GuardOrders) -> Result<(), String>;
 }
 
-/// The parts that exclusive replicas need. A runtime without them never starts an exclusive replica.
+/// The components that exclusive replicas need. A runtime without them never starts an exclusive replica.
 #[derive(Clone)]
 pub struct Exclusive {
     /// The node's lease, renewed by its session.
     pub lease: LeaseHandle,
-    /// The boot-time clock, on which leases end.
+    /// The boot-time clock, on which leases expire.
     pub clock: Arc<dyn Clock>,
     /// The guard.
     pub guard: Arc<dyn Guard>,
 }
 
-/// The node's right to run exclusive replicas, as of one pass. Times are milliseconds of [`Now::mono_ms`].
+/// The node's permission to run exclusive replicas, as of one reconcile pass. Times are in milliseconds of
+/// [`Now::mono_ms`].
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ExclusivePermits {
-    /// End of the lease; `None` without one.
+    /// When the lease expires, or `None` without a lease.
     pub lease_until: Option<u64>,
-    /// Every exclusive container must be stopped within this time after the lease's end.
+    /// Every exclusive container must be stopped within this time after the lease expires.
     pub stop_within: Duration,
-    /// Epochs of the slots that this node has, by replica.
+    /// The epochs of the slots that this node owns, by replica.
     pub epochs: BTreeMap<ReplicaId, u64>,
-    /// Whether there is a guard, and it has taken its last orders.
+    /// Whether the guard is running and accepted its last orders.
     pub guarded: bool,
-    /// Why there is no guard; set only when it is missing for longer than a guard needs to start.
+    /// Why the guard is unavailable. Set only once it has been missing for longer than it needs to start.
     pub unguarded: Option<String>,
 }
 
 impl ExclusivePermits {
-    /// The rights that a node has by its lease and by the slots in the view. `boot` is the time of the pass on the boot-time clock.
+    /// Derives a node's permits from its lease and the slots in the view. `boot` is the time of the pass on the
+    /// boot-time clock.
     pub(crate) fn new(
         view: &View,
         node: NodeId,
@@ -141,26 +147,27 @@ impl ExclusivePermits {
         }
     }
 
-    /// Whether the lease holds.
+    /// Whether the lease is still valid.
     pub fn holds(&self, now: Now) -> bool {
         self.lease_until.is_some_and(|until| now.mono_ms < until)
     }
 
-    /// Whether this container may be up: it is not exclusive, or the lease holds and the node has the slot in the container's epoch.
+    /// Whether this container may run: it is not exclusive, or the lease is valid and the node owns the slot in the
+    /// container's epoch.
     pub fn allow(&self, container: &Container, now: Now) -> bool {
         let Some(epoch) = epoch_of(container) else { return true };
         let owned = replica_of(container).and_then(|id| self.epochs.get(&id));
         self.holds(now) && owned.is_some_and(|owned| owned.to_string() == epoch)
     }
 
-    /// Whether an exclusive replica may be made and started.
+    /// Whether an exclusive replica may be created and started.
     pub fn may_start(&self, id: &ReplicaId, now: Now) -> bool {
         let holds = self.lease_until.is_some_and(|until| now.mono_ms.saturating_add(START_MARGIN_MS) < until);
         self.guarded && holds && self.epochs.contains_key(id)
     }
 
-    /// The stop grace that a container gets if it is stopped now: its own grace, cut to the time that is left for its stop. Rounded down
-    /// to whole seconds, because an engine rounds up.
+    /// Returns the grace period for stopping a container now: its own, capped at the time left until its stop deadline.
+    /// Rounded down to whole seconds, because the engine rounds up.
     pub fn grace(&self, own: Option<Duration>, now: Now) -> Duration {
         let time_to_stop = ExclusiveSlot::time_to_stop(own).min(self.stop_within);
         let stop_by = self.lease_until.map_or(now.mono_ms, |until| until.saturating_add(millis(time_to_stop)));

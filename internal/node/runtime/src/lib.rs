@@ -1,19 +1,23 @@
-//! Runs this node's replicas as containers of the engine, and reports their states to the store.
+//! Runs this node's replicas as containers and reports their states to the cluster.
 //!
-//! [`plan`](crate::plan()) decides (pure), [`container::config`] builds create requests (pure), the [`Engine`] carries them out, and
-//! [`Runtime::run`] is the loop between them. The loop wakes when the store changes, when the engine sends an event, when a step ends,
-//! and at deadlines. Every 30 s it lists all containers again, in case an event was missed.
+//! [`plan`](crate::plan()) decides what to do and [`container::config`] builds create requests; both are pure. The
+//! [`Engine`] executes the requests, and [`Runtime::run`] is the control loop that connects them. The loop wakes when
+//! the cluster state changes, when Docker sends an event, when a step finishes, and at deadlines. It also lists all
+//! containers every 30 s, in case it missed an event.
 //!
 //! Invariants:
-//! - only objects that carry our cluster's id are ever changed, and a named volume is removed only by an operator's command;
-//! - the runtime keeps no list of containers: after a crash it lists the containers, adopts those that match and repairs the rest;
-//! - one step at a time per replica, each bounded in time; a step that hangs delays no other replica;
-//! - observations are written only when they change, at most five transactions a second: an idle node writes nothing;
-//! - a container is out of routing, and that is committed, before it gets its stop signal. Exceptions: the store takes longer than 5 s,
-//!   or the lease of an exclusive container is over;
-//! - an exclusive container is stopped when the node's lease ends or its slot belongs to another node ([`ExclusivePermits`]).
+//! - Only objects labeled with this cluster's ID are modified, and only an operator's command removes a named volume.
+//! - The runtime persists no container list. After a crash it lists the containers, adopts those that match and repairs
+//!   the rest.
+//! - Each replica runs one step at a time, with a timeout. A step that hangs delays no other replica.
+//! - Observations are written only when they change, in at most five transactions per second, so an idle node writes
+//!   nothing.
+//! - A container's removal from routing is committed before it receives its stop signal, unless the commit takes longer
+//!   than 5 s or the lease of an exclusive container has expired.
+//! - An exclusive container is stopped when the node's lease expires or its slot belongs to another node
+//!   ([`ExclusivePermits`]).
 //!
-//! All tasks are owned by [`Runtime::run`] and end with it. Dropping it never stops a container.
+//! [`Runtime::run`] owns all tasks, and they stop with it. Dropping it never stops a container.
 
 mod act;
 mod anonymous_volumes;

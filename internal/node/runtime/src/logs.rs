@@ -1,6 +1,7 @@
-//! Reads a container's output as whole lines, each with its time and its stream.
+//! Reads a container's log as complete lines, each with its timestamp and stream.
 //!
-//! The engine splits a line longer than 16 KiB into several messages. Each begins with a time, and only the last one is shorter.
+//! Docker splits a line longer than 16 KiB into several messages. Each starts with a timestamp, and only the last one
+//! is shorter.
 
 #[cfg(test)]
 mod tests;
@@ -17,11 +18,11 @@ use jaco_types::{LogLine, LogStream};
 use crate::engine::{Engine, EngineError, LOG_MESSAGE_BYTES, LogOptions, OutputChunk, OutputStream};
 use crate::labels::is_of_cluster;
 
-/// Longest line, bytes; the rest of a longer line follows as further lines.
+/// The maximum line length in bytes. A longer line is split into several.
 const MAX_LINE: usize = 1024 * 1024;
 
-/// The log of a container of this cluster, given by its engine id; any other container is not found. With `follow` the stream ends when
-/// the container does.
+/// Streams the log of one of this cluster's containers, by container ID. Any other container is reported as not found.
+/// With `follow`, the stream ends when the container exits.
 pub fn read_log(
     engine: Arc<dyn Engine>,
     store: Arc<dyn Store>,
@@ -38,7 +39,7 @@ pub fn read_log(
     stream::once(opened).try_flatten().boxed()
 }
 
-/// Turns the engine's chunks into lines. On an error it first yields all text that has arrived, then the error, and ends.
+/// Assembles Docker's log messages into lines. On an error, yields all text received so far, then the error, and ends.
 pub(crate) fn lines(
     chunks: BoxStream<'static, Result<OutputChunk, EngineError>>,
 ) -> BoxStream<'static, Result<LogLine, EngineError>> {
@@ -79,11 +80,11 @@ pub(crate) fn lines(
 struct Partial {
     time_ns: u64,
     text: Vec<u8>,
-    /// The text goes on from a line that was too long.
+    /// Whether the text continues a line that was too long.
     is_rest: bool,
 }
 
-/// Joins the pieces of each stream's lines.
+/// Joins partial lines, separately for each stream.
 #[derive(Default)]
 struct Assembler {
     partial: BTreeMap<OutputStream, Partial>,
@@ -97,7 +98,8 @@ impl Assembler {
             partial.time_ns = time_ns.unwrap_or(0);
         }
         partial.text.extend_from_slice(text);
-        // The driver `local` of engine 20.10 gives the last part of a long line no newline, and neither has the last output of a run.
+        // In Docker 20.10, the `local` driver omits the newline after the last part of a long line. The final output of
+        // a run may lack one too.
         let is_last_part = text.last() == Some(&b'\n') || text.len() < LOG_MESSAGE_BYTES;
         if is_last_part || partial.text.len() >= MAX_LINE {
             let next = Partial { time_ns: partial.time_ns, text: Vec::new(), is_rest: !is_last_part };
@@ -126,7 +128,7 @@ fn finish(stream: OutputStream, partial: Partial) -> LogLine {
     LogLine { time_ns, stream, text }
 }
 
-/// Splits `2026-01-02T03:04:05.000000006Z text` into time and text.
+/// Splits `2026-01-02T03:04:05.000000006Z text` into timestamp and text.
 fn stamp(bytes: &[u8]) -> (Option<u64>, &[u8]) {
     let space = bytes.iter().take(40).position(|&byte| byte == b' ');
     let Some((first, rest)) = space.map(|space| bytes.split_at(space)) else { return (None, bytes) };
@@ -140,6 +142,6 @@ fn nanoseconds(time: &str) -> Option<u64> {
     if time.ends_with('Z') {
         return humantime::parse_rfc3339(time).ok()?.duration_since(UNIX_EPOCH).ok()?.as_nanos().try_into().ok();
     }
-    // A driver may give the time in the zone of the host.
+    // A logging driver may use the host's time zone.
     time.parse::<jiff::Timestamp>().ok()?.as_nanosecond().try_into().ok()
 }

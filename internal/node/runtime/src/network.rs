@@ -1,4 +1,4 @@
-//! Defines what the runtime needs of the part that owns the node's networks.
+//! Defines the runtime's interface to the component that manages the node's networks.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
@@ -9,85 +9,87 @@ use tokio::sync::watch;
 
 use crate::engine::{Container, EngineError};
 
-/// The ending of the files that [`Networks::assign`] names. It tells them apart from files that a compose file mounts.
+/// The suffix of the files that [`Networks::assign`] returns. It distinguishes them from files that a compose file
+/// mounts.
 pub const RESOLV_CONF_SUFFIX: &str = ".jaco-resolv.conf";
-/// The path of that file in a container.
+/// The path at which that file is mounted in a container.
 pub(crate) const RESOLV_CONF: &str = "/etc/resolv.conf";
 
 /// The networks of this node.
 pub trait Networks: Send + Sync + 'static {
-    /// Makes sure that the replica's networks exist, are isolated and have their names. Called before each creation and each start.
+    /// Ensures that the replica's networks exist, are isolated and have DNS. Called before each container creation and
+    /// start.
     fn prepare<'a>(
         &'a self,
         replica: &'a ReplicaDesired,
         spec: &'a DeploymentSpec,
     ) -> BoxFuture<'a, Result<(), NetworkError>>;
 
-    /// Chooses the addresses of a new container of the replica, whose networks are prepared.
+    /// Allocates the IP addresses for a new container of the replica. Its networks must be prepared.
     fn assign(&self, replica: &ReplicaDesired, spec: &DeploymentSpec) -> Result<Addressing, NetworkError>;
 
-    /// Takes note of all containers of the cluster on this node. Called before the steps of each plan begin.
+    /// Receives all of the cluster's containers on this node. Called before the steps of each plan start.
     fn follow(&self, containers: &BTreeMap<String, Container>);
 
-    /// The state of the networks; `None` until it is known.
+    /// Watches the status of the networks, which is `None` until it is known.
     fn status(&self) -> watch::Receiver<Option<NetworkStatus>>;
 }
 
-/// The addresses and the resolver of a new container.
+/// The IP addresses and DNS resolver of a new container.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Addressing {
-    /// Its address in each network.
+    /// The container's IP address in each network.
     pub addresses: BTreeMap<NetworkName, Ipv4Addr>,
-    /// Path of the file on the node that becomes its `/etc/resolv.conf`.
+    /// The host path of the file to mount as `/etc/resolv.conf`.
     pub resolv_conf: Option<String>,
-    /// The address of the cluster's resolver in its first network.
+    /// The address of the cluster's DNS resolver in the container's first network.
     pub resolver: Option<Ipv4Addr>,
 }
 
 /// The state of a node's networks.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct NetworkStatus {
-    /// The present problems with their reasons.
+    /// The current problems, with their reasons.
     pub problems: BTreeMap<NetworkProblem, String>,
-    /// Grows when existing containers were given other addresses. The engine sends no event of a container for that.
+    /// Incremented when existing containers are assigned new addresses, for which Docker sends no container event.
     pub reconnections: u64,
 }
 
 /// A kind of problem with a node's networks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum NetworkProblem {
-    /// The firewall is not in force. This problem alone keeps containers from starting.
+    /// The firewall rules are not in effect. This is the only problem that prevents containers from starting.
     Isolation,
     /// The mesh device or its routes cannot be set up.
     Mesh,
-    /// Other nodes do not answer through the mesh.
+    /// Other nodes do not respond over the mesh.
     MeshPeers,
-    /// Most of them do not.
+    /// Most other nodes do not respond over the mesh.
     MeshIsolated,
-    /// Many packets to most of them are lost.
+    /// Packet loss to most other nodes is high.
     PacketLoss,
-    /// The kernel forwards no packets.
+    /// IP forwarding is disabled in the kernel.
     Forwarding,
-    /// Another firewall drops them.
+    /// Another firewall drops forwarded packets.
     ForwardDrops,
-    /// Another program has deleted the engine's chains.
+    /// Another process has deleted Docker's firewall chains.
     EngineFirewall,
-    /// The rules of the engine or of the host's firewall may drop our packets.
+    /// Docker's rules or the host firewall may drop the cluster's packets.
     HostFirewall,
     /// A container with several networks lacks routes.
     ContainerRoutes,
-    /// The addresses that a container has got from names may not follow their replicas.
+    /// Addresses that a container resolved earlier may not be redirected when their replicas move.
     Redirects,
 }
 
 impl NetworkProblem {
-    /// Whether a node reports it only from [`jaco_types::ClusterMeta::CONDITIONS_LEVEL`] on.
+    /// Whether a node reports this problem only from feature level [`jaco_types::ClusterMeta::CONDITIONS_LEVEL`].
     pub(crate) fn needs_conditions(self) -> bool {
         [Self::MeshIsolated, Self::PacketLoss, Self::Forwarding, Self::ForwardDrops, Self::EngineFirewall]
             .contains(&self)
     }
 
-    /// Every kind, with its key in the details of a node's status.
+    /// All problems, each with its key in the node status details.
     pub const KEYS: [(NetworkProblem, &str); 11] = [
         (NetworkProblem::Isolation, jaco_types::ISOLATION_DETAIL),
         (NetworkProblem::Mesh, jaco_types::MESH_DETAIL),
@@ -103,13 +105,13 @@ impl NetworkProblem {
     ];
 }
 
-/// Why a replica cannot have its networks.
+/// Why a replica's networks are unavailable.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum NetworkError {
     /// A call to the engine failed.
     #[error(transparent)]
     Engine(#[from] EngineError),
-    /// The node or the cluster is not ready. The replica waits, and has not failed.
+    /// The node or the cluster is not ready. The replica waits and does not count as failed.
     #[error(transparent)]
     NotReady(UserError),
     /// An operator must act.

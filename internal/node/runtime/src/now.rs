@@ -1,33 +1,35 @@
-//! Holds the time of one pass, on both clocks of this node.
+//! Captures the time of one reconcile pass on the wall clock and the monotonic clock.
 
 use std::time::Duration;
 
-/// The time on both clocks, milliseconds. The engine's times are on the wall clock, deadlines on the monotonic clock.
+/// The time on both clocks, in milliseconds. Docker's timestamps use the wall clock, and deadlines use the monotonic
+/// clock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Now {
-    /// Since the Unix epoch.
+    /// The wall clock, since the Unix epoch.
     pub wall_ms: u64,
-    /// Since an arbitrary start.
+    /// The monotonic clock, since an arbitrary start.
     pub mono_ms: u64,
 }
 
 impl Now {
-    /// The monotonic time after this pause, milliseconds.
+    /// Returns the monotonic time after this delay, in milliseconds.
     pub(crate) fn after(self, pause: Duration) -> u64 {
         self.mono_ms.saturating_add(u64::try_from(pause.as_millis()).unwrap_or(u64::MAX))
     }
 }
 
-/// Measures the time since a moment of the wall clock, and goes on evenly when that clock is set.
+/// Measures the time since a wall clock timestamp, unaffected by later changes to the wall clock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct Stopwatch {
-    /// What it showed at the monotonic time `at_ms`.
+    /// The elapsed time at the monotonic time `at_ms`.
     shown_ms: u64,
     at_ms: u64,
 }
 
 impl Stopwatch {
-    /// A moment in the future means that the clock was set back. Nothing must wait until the clock has caught up.
+    /// Starts measuring from `wall_ms`. A timestamp in the future means that the clock was set back, and nothing should
+    /// wait for it to catch up.
     pub(crate) fn since(wall_ms: u64, now: Now) -> Self {
         Stopwatch { shown_ms: now.wall_ms.abs_diff(wall_ms), at_ms: now.mono_ms }
     }

@@ -1,19 +1,25 @@
-//! Decides the next step for each replica, from the desired replicas, the containers and the memory. Pure.
+//! Decides the next step for each replica, from the desired replicas, the containers and each replica's in-memory
+//! state. Pure.
 //!
-//! [`Records::read`] reads the view, [`World::new`] brings the memory up to date, and [`plan()`] decides.
+//! [`Records::read`] reads the view, [`World::new`] updates the in-memory state, and [`plan()`] decides.
 //!
-//! A replica has one step at a time. The next plan starts from what exists then, whatever happened in between: a crash, an event, a new
-//! spec. Everything that must survive a crash is in the names and labels of the containers: the label `jaco.replica_id` names the replica,
-//! the label `jaco.spec_hash` its spec, and the outgoing container of two generations is called `<name>.old`.
+//! A replica runs one step at a time. The next plan starts from the actual state, regardless of any crash, event or new
+//! spec in between. Everything that must survive a crash is in container names and labels: the label `jaco.replica_id`
+//! identifies the replica, the label `jaco.spec_hash` its spec, and the outgoing container of two generations is named
+//! `<name>.old`.
 //!
 //! Invariants:
-//! - a replica never has two containers without the `.old` suffix;
-//! - a container that serves stays as it is until the image of its replacement is on this node;
-//! - a start-first container is stopped only after its replacement has passed its trial, and a trial passes only on a [`Step::Examine`];
-//! - a container that may get requests is stopped only after an observation without it is committed, or after [`WITHDRAW_WAIT_MS`];
-//! - until the store has caught up, only containers that have run before are started, and none is removed or renamed;
-//! - containers without our cluster's id never enter a plan;
-//! - an exclusive container that may not be up is stopped before any other step for its replica, also without a leader.
+//! - A replica never has two containers without the `.old` suffix.
+//! - A serving container is left untouched until the image of its replacement is on this node.
+//! - A start-first container is stopped only after its replacement has passed health verification, which always ends
+//!   with a [`Step::Examine`].
+//! - A container that may receive requests is stopped only after an observation without it is committed, or after
+//!   [`WITHDRAW_WAIT_MS`].
+//! - Until the local cluster state has caught up, only containers that have run before are started, and none is removed
+//!   or renamed.
+//! - Containers without this cluster's ID are never part of a plan.
+//! - An exclusive container that may no longer run is stopped before any other step for its replica, even without a
+//!   leader.
 
 mod completion;
 mod facts;
@@ -54,84 +60,85 @@ use world::must_restart;
 pub(crate) use world::split;
 pub use world::{World, by_replica, owner_of};
 
-/// A process without a health check counts as running this long after its start, by the engine's clock.
+/// A container without a health check counts as running this long after it starts, by Docker's clock.
 pub const UP_AFTER_MS: u64 = 1_000;
-/// A run of this length clears the failure counter.
+/// A run of this length resets the failure counter.
 pub const SUSTAINED_MS: u64 = 10_000;
-/// Failures in a row after which a replica is shown as `restart_exhausted` until it runs again.
+/// The number of consecutive failures after which a replica is reported as `restart_exhausted` until it runs again.
 pub const MAX_FAILURES: u32 = 3;
-/// Longest wait of a stop for the observation that takes the container out of routing: without a leader it is never committed.
+/// How long a stop waits for the observation that removes the container from routing. Without a leader, it is never
+/// committed.
 pub const WITHDRAW_WAIT_MS: u64 = 5_000;
 /// Suffix of the outgoing container's name.
 pub const OLD_SUFFIX: &str = ".old";
 
-/// One thing that the runtime does for a replica.
+/// One action that the runtime performs for a replica.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Step {
     /// Pull the image of the replica's spec.
     Pull,
-    /// Make its container, with the networks and volumes that it needs.
+    /// Create the replica's container, with the networks and volumes that it needs.
     Create,
-    /// Give a container another name.
+    /// Rename a container.
     Rename {
-        /// Engine id.
+        /// The container ID.
         container: String,
         /// New name.
         name: String,
     },
     /// Start a container.
     Start {
-        /// Engine id.
+        /// The container ID.
         container: String,
-        /// Whether it has run before.
+        /// Whether the container has run before.
         again: bool,
     },
-    /// Make sure that a container whose trial has lasted its time still lives. What is known of it may be old: a busy engine sends its
-    /// events late.
+    /// Check that a container is still alive at the end of its health verification. Its known state may be stale,
+    /// because a busy Docker daemon sends events late.
     Examine {
-        /// The run that is on trial.
+        /// The run that is being verified.
         run: Run,
-        /// The addresses at which it must accept a connection.
+        /// The addresses on which it must accept a connection.
         ports: Vec<SocketAddr>,
     },
-    /// Take a container out of routing, so that it can be stopped.
+    /// Remove a container from routing, so that it can be stopped.
     Withdraw {
-        /// Engine id.
+        /// The container ID.
         container: String,
     },
-    /// Stop a container and keep it.
+    /// Stop a container without removing it.
     Halt {
-        /// Engine id.
+        /// The container ID.
         container: String,
-        /// Time between its stop signal and SIGKILL.
+        /// The time between the stop signal and SIGKILL.
         grace: Duration,
     },
-    /// Stop an exclusive container at once, because it may not run any more, and keep it.
+    /// Stop an exclusive container immediately, without removing it, because it may no longer run.
     Fence {
-        /// Engine id.
+        /// The container ID.
         container: String,
-        /// Time between its stop signal and SIGKILL.
+        /// The time between the stop signal and SIGKILL.
         grace: Duration,
     },
-    /// Stop a container and remove it, with the anonymous volumes that get no record.
+    /// Stop and remove a container, together with the anonymous volumes that will have no record.
     Retire {
-        /// Engine id.
+        /// The container ID.
         container: String,
-        /// Time between its stop signal and SIGKILL.
+        /// The time between the stop signal and SIGKILL.
         grace: Duration,
     },
 }
 
-/// The next steps, and when to plan again if nothing happens before.
+/// The next steps, and when to plan again if nothing happens earlier.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Plan {
     /// At most one step per replica.
     pub steps: Vec<(ReplicaId, Step)>,
-    /// Monotonic time of the next deadline, milliseconds.
+    /// The monotonic time of the next deadline, in milliseconds.
     pub wake_at: Option<u64>,
 }
 
-/// The next step of every replica that has one.
+/// Returns the next step of every replica that needs one.
 pub fn plan(world: &World<'_>) -> Plan {
     let mut ids: BTreeSet<ReplicaId> = world.records.wanted.keys().cloned().collect();
     ids.extend(world.by_replica.keys().cloned());
@@ -150,7 +157,8 @@ pub fn plan(world: &World<'_>) -> Plan {
     plan
 }
 
-/// A backup is less important than the end of a lease or a shutdown. It fails if one of them stops a frozen container.
+/// Whether a step must wait for a backup's freeze to end. Lease expiry and shutdown take priority, and the backup fails
+/// if they stop a frozen container.
 fn waits_for_thaw(world: &World<'_>, id: &ReplicaId, step: &Step) -> bool {
     world.facts.settled.contains(id) && world.facts.shutdown_since_ms.is_none() && !matches!(step, Step::Fence { .. })
 }
@@ -201,13 +209,14 @@ fn next_step(world: &World<'_>, id: &ReplicaId) -> Next {
             .filter(|current| current.is_up())
             .map_or(Next::Nothing, |current| take_down(world, id, memory, current, false)),
         (Some(wanted), Some(current)) => maintain(world, wanted, memory, current, &split.outgoing),
-        // A finished replica does not run again because `docker container prune` has removed its container.
+        // A finished replica must not run again just because `docker container prune` removed its container.
         (Some(_), None) if memory.final_state.is_some() => Next::Nothing,
         (Some(wanted), None) => replace(world, wanted, memory, &split.outgoing),
     }
 }
 
-/// The next step of a replica whose container exists: keep it up, and remove the containers that it has replaced.
+/// Returns the next step of a replica whose container exists: keep it running, and remove the containers that it
+/// replaced.
 fn maintain(
     world: &World<'_>,
     wanted: &Wanted<'_>,
@@ -254,7 +263,7 @@ fn maintain(
                 return Next::Nothing;
             }
             let again = current.started_at_ms.is_some();
-            // The leader may have ended a run while this node was off.
+            // The leader may have stopped a job run while this node was down.
             let held = (!again || wanted.desired.is_run())
                 && (!world.facts.caught_up || !wanted.desired.waiting_on.is_empty());
             if held || lacks_right(world, wanted) {
@@ -276,7 +285,7 @@ fn maintain(
     }
 }
 
-/// The last step of a trial.
+/// Returns the final step of health verification.
 fn examine(world: &World<'_>, wanted: &Wanted<'_>, memory: &Memory, current: &Container) -> Next {
     if let Some(at) = memory.retry_at.filter(|&at| at > world.facts.now.mono_ms) {
         return Next::At(at);
@@ -284,15 +293,16 @@ fn examine(world: &World<'_>, wanted: &Wanted<'_>, memory: &Memory, current: &Co
     Next::Step(Step::Examine { run: Run::of(current), ports: trial::routed_ports(wanted, current) })
 }
 
-/// Whether the new container has taken over anonymous volumes of the old one: then they must not run together, because two databases on
-/// one volume destroy it. The scheduler cannot know this, since an image may declare volumes that the spec does not name.
+/// Whether the new container inherited anonymous volumes from the old one. If so, they must not run at the same time,
+/// because two databases on one volume corrupt it. The scheduler cannot know this, since an image may declare volumes
+/// that the spec does not list.
 fn share_volumes(new: &Container, old: &Container) -> bool {
     old.files.has_changed_copy
         || new.anonymous.values().any(|volume| old.anonymous.values().any(|old_volume| old_volume == volume))
 }
 
-/// A container that does not serve yet. Without a health check it counts as up after [`UP_AFTER_MS`]; an event tells when a health check
-/// passes or a paused container continues.
+/// Waits for a container that is not serving yet. Without a health check, it counts as running after [`UP_AFTER_MS`].
+/// Otherwise an event signals that the health check passed or that the container was unpaused.
 fn wait_until_up(world: &World<'_>, current: &Container) -> Next {
     match (current.health, current.started_at_ms) {
         (None, Some(started)) if current.state == ProcessState::Running => {
@@ -303,12 +313,12 @@ fn wait_until_up(world: &World<'_>, current: &Container) -> Next {
     }
 }
 
-/// A container that serves. If it has failed before, its failures are cleared after [`SUSTAINED_MS`].
+/// Waits until a serving container has run for [`SUSTAINED_MS`], which resets its earlier failures.
 fn wait_until_sustained(world: &World<'_>, memory: &Memory) -> Next {
     match memory.running_since {
         Some((_, since)) if memory.failures > 0 || memory.flapping(world.facts.now) => {
             let served = world.facts.now.wall_ms.saturating_sub(since);
-            // With a longer `window` the failures stay, and the safety tick is soon enough.
+            // With a longer `window` the failures remain, and the periodic resync is soon enough.
             if served >= SUSTAINED_MS {
                 return Next::Nothing;
             }
@@ -318,7 +328,8 @@ fn wait_until_sustained(world: &World<'_>, memory: &Memory) -> Next {
     }
 }
 
-/// The next step of a replica without a container of the wanted spec: pull the image, make room, create the container.
+/// Returns the next step of a replica that has no container of the desired spec: pull the image, clear old containers
+/// out of the way, and create the container.
 fn replace(world: &World<'_>, wanted: &Wanted<'_>, memory: &Memory, outgoing: &[&Container]) -> Next {
     let id = &wanted.desired.id;
     let held = !world.facts.caught_up || !wanted.desired.waiting_on.is_empty();
@@ -336,7 +347,8 @@ fn replace(world: &World<'_>, wanted: &Wanted<'_>, memory: &Memory, outgoing: &[
     if let Some(surplus) = rest.first() {
         return take_down(world, id, memory, surplus, true);
     }
-    // Anonymous volumes are deleted with the last container that has them, so this one stays until its replacement has them as well.
+    // Anonymous volumes are deleted with the last container that references them, so keep this one until its
+    // replacement has inherited them.
     let has_volumes = !first.kept_volumes().is_empty() && first.state != ProcessState::Dead;
     if !(first.is_up() || has_volumes) {
         return take_down(world, id, memory, first, true);
@@ -348,9 +360,10 @@ fn replace(world: &World<'_>, wanted: &Wanted<'_>, memory: &Memory, outgoing: &[
     Next::Step(Step::Rename { container: first.id.clone(), name: format!("{}{OLD_SUFFIX}", first.name) })
 }
 
-/// The next step to stop a container, and to remove it with `remove`. It is taken out of routing before its stop.
+/// Returns the next step to stop a container, and to remove it if `remove` is set. The container is removed from
+/// routing first.
 fn take_down(world: &World<'_>, id: &ReplicaId, memory: &Memory, container: &Container, remove: bool) -> Next {
-    // The pause after a failure delays the container's next start, but not its removal.
+    // The backoff after a failure delays the container's next start, but not its removal.
     let between_runs = memory.next_attempt_ms.is_some();
     if let Some(at) = memory.retry_at.filter(|&at| at > world.facts.now.mono_ms && !(remove && between_runs)) {
         return Next::At(at);
@@ -364,7 +377,8 @@ fn take_down(world: &World<'_>, id: &ReplicaId, memory: &Memory, container: &Con
     if !container.is_up() {
         return Next::Step(stop);
     }
-    // Withdrawn even if it gets no requests yet: an observation that is being written now may route some to it.
+    // Withdraw it even if it receives no requests yet, because an observation that is being written may route some to
+    // it.
     let Some(&since) = memory.withdrawing.get(&container.id) else {
         return Next::Step(Step::Withdraw { container: container.id.clone() });
     };

@@ -1,4 +1,4 @@
-//! Tries whether a container accepts connections.
+//! Checks whether a container accepts TCP connections.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use tokio::net::TcpStream;
 
-/// The container is on this node, and its kernel answers also when its program is busy.
+/// The container is on this node, and the kernel accepts the connection even if the process is busy.
 const CONNECT_LIMIT: Duration = Duration::from_secs(1);
 
 /// Returns whether a connection to an address is accepted.

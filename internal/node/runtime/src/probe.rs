@@ -1,4 +1,4 @@
-//! Judges a container by the probe of its service. Pure; [`attempt`] makes the tries.
+//! Derives a container's health from the results of its service's probe. Pure; [`attempt`] runs the checks.
 
 pub(crate) mod attempt;
 
@@ -9,19 +9,20 @@ use serde::{Deserialize, Serialize};
 
 use crate::engine::{Container, Health};
 
-/// Longest pause between two tries of `ready` during the start, as a rollout waits for it.
+/// The maximum interval between `ready` checks during startup, because a rollout is waiting for the result.
 const START_INTERVAL_MS: u64 = 250;
 
-/// The content of [`label::PROBE`]. A container keeps its probe while it is being replaced, and when its deployment is gone.
+/// The content of [`label::PROBE`]. It is a label so that a container keeps its probe while it is being replaced, and
+/// after its deployment is deleted.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct ProbeLabel {
-    /// The engine's name of the network of its default route.
+    /// The Docker name of the network with the container's default route.
     pub(crate) network: String,
     pub(crate) probe: Probe,
 }
 
 impl ProbeLabel {
-    /// The probe of a container, and the address to ask if it has one.
+    /// Returns a container's probe, and the IP address to probe if it has one.
     pub(crate) fn read(container: &Container) -> Option<(Probe, Option<IpAddr>)> {
         let ProbeLabel { network, probe } = serde_json::from_str(container.labels.get(label::PROBE)?).ok()?;
         Some((probe, container.networks.get(&network).copied().flatten()))
@@ -37,15 +38,15 @@ pub(crate) enum Kind {
 /// The results of one check.
 #[derive(Debug, Clone, Default)]
 struct Tries {
-    /// The monotonic time of the next.
+    /// The monotonic time of the next attempt.
     due_ms: u64,
     has_passed: bool,
-    /// In a row, and the reason of the last.
+    /// The number of consecutive failures, and the reason for the last one.
     failures: u32,
     reason: String,
 }
 
-/// The probe of one run. Times are monotonic.
+/// The probe state of one run. Times are monotonic.
 #[derive(Debug, Clone)]
 pub(crate) struct Prober {
     probe: Probe,
@@ -55,13 +56,14 @@ pub(crate) struct Prober {
 }
 
 impl Prober {
-    /// `was_ready` is for a container that served before the daemon started: it must not leave the routing until its first try.
+    /// Creates a prober. `was_ready` marks a container that was serving before the daemon started, and must stay in
+    /// routing until its first check.
     pub(crate) fn new(probe: Probe, now_ms: u64, was_ready: bool) -> Self {
         let tries = Tries { due_ms: now_ms, has_passed: was_ready, ..Tries::default() };
         Prober { probe, started_ms: now_ms, ready: tries.clone(), alive: tries }
     }
 
-    /// The check to try next, and when.
+    /// Returns the next check to run, and when it is due.
     pub(crate) fn next(&self) -> Option<(Kind, &Check, u64)> {
         let ready = self.probe.ready.as_ref().map(|check| (Kind::Ready, check, self.ready.due_ms));
         let alive = self.probe.alive.as_ref().map(|check| (Kind::Alive, check, self.alive.due_ms));
@@ -83,7 +85,8 @@ impl Prober {
         tries.due_ms = now_ms + if hurries { check.interval_ms.min(START_INTERVAL_MS) } else { check.interval_ms };
     }
 
-    /// The health that the probe gives the container, and why it is not healthy. `None` while there is only an `alive` that passes.
+    /// Returns the container's health according to the probe, and the reason if it is not healthy. Returns `None` if
+    /// there is only an `alive` check and it passes.
     pub(crate) fn health(&self) -> Option<(Health, &str)> {
         if self.probe.alive.as_ref().is_some_and(|check| self.alive.failures >= check.retries) {
             return Some((Health::Unhealthy, &self.alive.reason));
@@ -98,7 +101,7 @@ impl Prober {
         })
     }
 
-    /// Makes the container's health the worse of the engine's and the probe's.
+    /// Sets the container's health to the worse of Docker's status and the probe's.
     pub(crate) fn judge(&self, container: &mut Container) {
         let Some((health, reason)) = self.health() else { return };
         if container.health.is_none_or(|of_engine| health > of_engine) {

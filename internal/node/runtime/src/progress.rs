@@ -1,4 +1,5 @@
-//! Keeps state that is shown but never committed (health-check times, attempts, pull progress), and counters.
+//! Holds the runtime's counters, and replica state that is displayed but never committed: health check times, attempts
+//! and pull progress.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -8,28 +9,30 @@ use jaco_types::ReplicaId;
 
 use crate::engine::PullProgress;
 
-/// State of one replica that is shown and never committed. Times are on this node's wall clock, milliseconds since the Unix epoch.
+/// The state of one replica that is displayed but never committed. Times are in milliseconds since the Unix epoch, on
+/// this node's wall clock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct ReplicaProgress {
-    /// End of its last health check, whatever the result. Without a health check: when its process was last found running.
+    /// When the last health check finished, regardless of its result. Without a health check, when the process was last
+    /// seen running.
     pub last_health_at_ms: Option<u64>,
-    /// Start of the last attempt to pull its image or to start its container.
+    /// When the last attempt to pull the image or start the container began.
     pub last_attempt_at_ms: Option<u64>,
-    /// Progress of its pull, while one is under way.
+    /// The progress of the pull, while one is in progress.
     pub pull: Option<PullProgress>,
 }
 
-/// Handle on the soft state of this node's replicas; clones share it.
+/// A shared handle to the uncommitted state of this node's replicas.
 #[derive(Debug, Clone, Default)]
 pub struct ProgressTable(Arc<Mutex<BTreeMap<ReplicaId, ReplicaProgress>>>);
 
 impl ProgressTable {
-    /// One replica's soft state; the default for an unknown one.
+    /// Returns one replica's state, or the default for an unknown replica.
     pub fn get(&self, id: &ReplicaId) -> ReplicaProgress {
         self.lock().get(id).copied().unwrap_or_default()
     }
 
-    /// All replicas' soft state.
+    /// Returns the state of all replicas.
     pub fn all(&self) -> BTreeMap<ReplicaId, ReplicaProgress> {
         self.lock().clone()
     }
@@ -43,7 +46,7 @@ impl ProgressTable {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<ReplicaId, ReplicaProgress>> {
-        // A panic while the lock was held leaves the map whole: each change is one assignment.
+        // A panic while the lock is held leaves the map consistent, because each change is a single assignment.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -70,17 +73,17 @@ macro_rules! counters {
 counters! {
     /// Containers started.
     container_starts,
-    /// Containers made.
+    /// Containers created.
     container_creates,
     /// Containers stopped or removed.
     container_stops,
-    /// Pulls begun.
+    /// Pulls started.
     pulls,
     /// Steps that failed.
     step_failures,
-    /// Times the engine went away.
+    /// Times that Docker became unavailable.
     engine_losses,
-    /// Transactions of observations committed.
+    /// Observation transactions committed.
     reports,
 }
 

@@ -1,7 +1,7 @@
-//! Pulls images, one pull at a time per image for all replicas that wait for it.
+//! Pulls images, sharing one pull per image among all replicas that wait for it.
 //!
-//! A pinned image is pulled by its digest, and only if this node lacks it. When the pull of a tag fails, a local copy is used if the pull
-//! policy allows it.
+//! A pinned image is pulled by digest, and only if this node does not have it. If the pull of a tag fails, the local
+//! image is used if the pull policy allows it.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
@@ -15,38 +15,39 @@ use tokio::time::Instant;
 use crate::engine::{Engine, EngineError, Login, ProgressSink, PullProgress};
 use crate::images::{NodeImages, Pinned, PinnedError};
 
-/// Longest wait for the first progress of a pull when there is a local copy. An engine without internet waits for its resolvers much
-/// longer than a user would.
+/// The timeout for a pull's first progress message when there is a local image. Without internet access, Docker waits
+/// for DNS much longer than a user would.
 const FIRST_PROGRESS: Duration = Duration::from_secs(5);
-/// Longest time of a whole pull.
+/// The timeout for an entire pull.
 const LONGEST: Duration = Duration::from_secs(30 * 60);
-/// A successful pull serves further replicas for this time after its end: replicas of one change do not ask at the same instant.
+/// How long a successful pull is reused for other replicas, because the replicas of one update do not request it at the
+/// same instant.
 const SUCCESS_REUSED: Duration = Duration::from_secs(5);
-/// A failed pull serves further replicas for this time after its end. It is shorter than the pause before a retry, which must pull
+/// How long a failed pull is reused for other replicas. This is shorter than the retry delay, because a retry must pull
 /// again.
 const FAILURE_REUSED: Duration = Duration::from_millis(500);
 
 /// Why an image is not on this node.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum PullError {
-    /// The policy forbids pulling, and there is no local copy.
+    /// The policy forbids pulling, and there is no local image.
     #[error("image {image:?} is not on this node and pull_policy is never; load it here or change the policy")]
     Absent {
-        /// Reference.
+        /// The image reference.
         image: String,
     },
-    /// The registry or the engine refused.
+    /// The registry or Docker rejected the pull.
     #[error("image {image:?} cannot be pulled: {source}{}", advice(.image, .source))]
     Failed {
-        /// Reference.
+        /// The image reference.
         image: String,
         /// Cause.
         source: EngineError,
     },
-    /// The image store did not get it.
+    /// The image store could not fetch the image.
     #[error("image {image:?} cannot be pulled: {reason}")]
     NotStored {
-        /// Reference.
+        /// The image reference.
         image: String,
         /// Cause.
         reason: String,
@@ -59,7 +60,8 @@ impl From<PullError> for UserError {
     }
 }
 
-/// What to do about a refused login. A node's own `docker login` is not used, which the engine's message does not tell.
+/// Returns a hint for an authentication failure. Docker's message does not reveal that the node's own `docker login` is
+/// not used.
 fn advice(image: &str, error: &EngineError) -> String {
     match RegistryCredential::registry_of(image) {
         Some(registry) if error.is_login_refused() => {
@@ -80,7 +82,7 @@ impl PullError {
     }
 }
 
-/// For a tag that was pulled, the digest that its registry has given.
+/// The result of a pull. For a tag that was pulled, it contains the digest that the registry returned.
 type Outcome = Result<Option<String>, PullError>;
 
 /// A pull that all replicas with the same request share.
@@ -92,7 +94,7 @@ struct SharedPull {
 }
 
 impl SharedPull {
-    /// Whether further replicas may use its result.
+    /// Whether other replicas may still use the result.
     fn is_recent(&self) -> bool {
         let reused = match self.result.peek() {
             None => return true,
@@ -144,7 +146,7 @@ impl From<PullPolicy> for PullKind {
     }
 }
 
-/// All pulls that are under way or have just ended.
+/// All pulls that are in progress or have just finished.
 pub(crate) struct Pulls {
     images: Arc<NodeImages>,
     pulls: Mutex<HashMap<PullRequest, SharedPull>>,
@@ -155,8 +157,8 @@ impl Pulls {
         Pulls { images, pulls: Mutex::new(HashMap::new()) }
     }
 
-    /// Makes sure that the image is on this node; joins a pull that is under way or has just ended. Calls `on_begin` when it begins a
-    /// pull of its own, and `on_progress` twice a second until the pull ends.
+    /// Ensures that the image is on this node, joining a pull that is in progress or has just finished. Calls
+    /// `on_begin` if it starts a new pull, and `on_progress` twice per second until the pull finishes.
     pub(crate) async fn ensure(
         &self,
         request: PullRequest,
@@ -282,19 +284,20 @@ async fn pull_by_policy(
     }
 }
 
-/// The engine also lists the digests that the same image has in other repositories.
+/// Returns the digest in the tag's own repository. Docker also lists the image's digests in other repositories.
 fn digest_at_registry(tag: &str, names: &[String]) -> Option<String> {
     let repository = RegistryCredential::repository_of(tag);
     let name = names.iter().find(|name| RegistryCredential::repository_of(name) == repository)?;
     Some(name.split_once('@')?.1.to_owned())
 }
 
-/// Asks the registry of a tag what that is now. The error is a text for users.
+/// Resolves a tag in its registry. The error is a message for users.
 pub(crate) async fn look_up(engine: &dyn Engine, tag: &str, login: Option<Login>) -> Result<ImageInfo, String> {
     engine.look_up(&with_tag(tag), login).await.map_err(|error| format!("{error}{}", advice(tag, &error)))
 }
 
-/// Adds `:latest` where a reference has neither tag nor digest: the engine would pull every tag of the repository.
+/// Appends `:latest` to a reference without a tag or digest, because Docker would otherwise pull every tag of the
+/// repository.
 fn with_tag(image: &str) -> String {
     let last = image.rsplit('/').next().unwrap_or(image);
     if last.contains(':') || last.contains('@') { image.to_owned() } else { format!("{image}:latest") }

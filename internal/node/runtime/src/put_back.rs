@@ -1,12 +1,12 @@
-//! Keeps containers off the data of a node that was put back to an earlier state, until an operator accepts that data.
+//! Blocks stateful containers on a node that was restored from a snapshot, until an operator accepts its data.
 
 use jaco_state::View;
 use jaco_types::{Node, NodeId, Reschedule, ServiceSpec};
 
 use crate::error::MissingData;
 
-/// Fails when the service would run on data that has gone back. Its spec does not tell of an anonymous volume
-/// or a changed file.
+/// Fails if the service would run on data that was reverted. The spec does not reveal anonymous volumes or modified
+/// files, so the caller reports them.
 pub(crate) fn check_data(
     view: &View,
     node: NodeId,

@@ -1,4 +1,4 @@
-//! Offers the runtime to the daemon: its options, its loop, and access to commands, usage and counters.
+//! Exposes the runtime to the daemon: its options, its control loop, and access to exec, resource usage and counters.
 
 mod compose;
 mod engine_events;
@@ -56,43 +56,43 @@ pub use interventions::Intervention;
 pub use open_volume::OpenVolume;
 pub use volumes::ListedVolume;
 
-/// The parts and settings of a runtime.
+/// The dependencies and settings of a runtime.
 pub struct Options {
     /// The container engine.
     pub engine: Arc<dyn Engine>,
-    /// The store.
+    /// The cluster state.
     pub store: Arc<dyn Store>,
     /// The networks of this node.
     pub networks: Arc<dyn Networks>,
     /// This node.
     pub node: NodeId,
-    /// Time.
+    /// The clock.
     pub clock: Arc<dyn Clock>,
-    /// Opens specs whose settings the store keeps sealed.
+    /// Decrypts the specs that are stored encrypted in the cluster state.
     pub specs: Arc<dyn SpecOpener>,
-    /// Ends the requests to a container before it is stopped.
+    /// Drains the requests to a container before it is stopped.
     pub traffic: Arc<dyn Traffic>,
-    /// Stores what the containers print.
+    /// Stores container logs.
     pub logs: Arc<dyn StoredLogs>,
-    /// Longest wait for requests in flight before a stop.
+    /// The timeout for draining in-flight requests before a stop.
     pub withdraw_limit: Duration,
-    /// The length of a trial without a health check and without a `monitor`.
+    /// The duration of health verification for a service with no health check and no `monitor`.
     pub default_monitor: Duration,
-    /// Tries the ports of a container on trial.
+    /// Checks the ports of a container during health verification.
     pub probe_port: PortProbe,
-    /// Tries the checks of probes.
+    /// Runs probe checks.
     pub attempt: Attempt,
-    /// Containers that are created or started at a time.
+    /// The maximum number of concurrent container creations and starts.
     pub starts_at_once: usize,
-    /// Time between two full listings of the engine when nothing happens.
+    /// The interval between full container listings when nothing else happens.
     pub safety_tick: Duration,
-    /// Shortest time between two transactions of observations, on average. A few may follow each other at once.
+    /// The minimum average interval between observation transactions. Short bursts are allowed.
     pub report_interval: Duration,
-    /// The parts that exclusive replicas need; `None`: no exclusive replica is ever started here.
+    /// The components that exclusive replicas need. If `None`, this node never starts an exclusive replica.
     pub exclusive: Option<Exclusive>,
-    /// Paths that every deployment may bind here, as [`jaco_types::node_path`] writes them.
+    /// Host paths that any deployment may bind mount on this node, normalized by [`jaco_types::node_path`].
     pub allowed_binds: BTreeSet<String>,
-    /// Reads what the machine as a whole has used.
+    /// Reads the resource usage of the entire host.
     pub machine: Machine,
     /// Project files and secrets.
     pub files: FileOptions,
@@ -101,8 +101,8 @@ pub struct Options {
 }
 
 impl Options {
-    /// The default settings: 8 starts at a time, a full listing every 30 s, five reports a second, and 10 s for
-    /// requests in flight.
+    /// Returns the default settings: 8 concurrent starts, a full listing every 30 s, five reports per second, and 10 s
+    /// to drain in-flight requests.
     pub fn new(engine: Arc<dyn Engine>, store: Arc<dyn Store>, networks: Arc<dyn Networks>, node: NodeId) -> Self {
         Options {
             engine,
@@ -129,18 +129,18 @@ impl Options {
     }
 }
 
-/// Why the loop ended by itself; the supervisor starts it again.
+/// Why the control loop exited unexpectedly. The supervisor restarts it.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RuntimeError {
     /// One of its tasks panicked.
     #[error("a task of the container runtime failed: {0}")]
     TaskFailed(String),
-    /// The store stopped before the runtime was asked to stop.
+    /// The state store stopped before the runtime was asked to stop.
     #[error("the store stopped")]
     StoreStopped,
 }
 
-/// Parts that the loop and its tasks share.
+/// The state that the control loop and its tasks share.
 pub(crate) struct Shared {
     pub(crate) store: Arc<dyn Store>,
     pub(crate) node: NodeId,
@@ -159,14 +159,14 @@ pub(crate) struct Shared {
     interventions: watch::Sender<interventions::Interventions>,
     frozen: freeze::FrozenContainers,
     shutdown: watch::Sender<shutdown::Shutdown>,
-    /// The daemon's directories that containers mount; `None` while the containers are not all known.
+    /// The daemon-managed directories that containers mount, or `None` until all containers are known.
     mounted: watch::Sender<Option<BTreeSet<std::path::PathBuf>>>,
-    /// The anonymous volumes and files of the containers; `None` while the containers are not all known.
+    /// The containers' anonymous volumes and writable file mounts, or `None` until all containers are known.
     holdings: watch::Sender<Option<Vec<Holding>>>,
 }
 
 impl Shared {
-    /// Whether the engine has this container, with the label of this cluster.
+    /// Whether the container exists and is labeled with this cluster's ID.
     async fn is_of_cluster(&self, container: &str) -> Result<bool, EngineError> {
         crate::labels::is_of_cluster(&*self.runner.engine, &*self.store, container).await
     }
@@ -178,7 +178,7 @@ pub struct Runtime {
 }
 
 impl Runtime {
-    /// Connects the parts; nothing runs before [`Runtime::run`].
+    /// Creates a runtime. Nothing runs until [`Runtime::run`] is called.
     pub fn new(options: Options) -> Self {
         let files = Files {
             options: options.files,
@@ -238,45 +238,47 @@ impl Runtime {
         }
     }
 
-    /// Keeps this node's containers as desired until `stop` or an error. The containers keep running afterwards, and the next run adopts
-    /// them. Must not run twice at a time. `pulse` beats at least once in each safety tick.
+    /// Reconciles this node's containers until `stop` is canceled or an error occurs. The containers keep running
+    /// afterward, and the next call adopts them. Must not run concurrently with itself. `pulse` beats at least once per
+    /// resync interval.
     pub async fn run(&self, stop: CancellationToken, pulse: Pulse) -> Result<(), RuntimeError> {
         reconciler::Reconciler::new(Arc::clone(&self.shared)).run(stop, pulse).await
     }
 
-    /// Whether the engine answers and no container runs here that is not wanted here, as of the last pass. Heartbeats report it.
+    /// Whether, as of the last pass, Docker responds and no undesired container is running on this node. Heartbeats
+    /// report this.
     pub fn is_reconciled(&self) -> bool {
         self.shared.reconciled.load(Ordering::Relaxed)
     }
 
-    /// State of the replicas on this node that is shown but never committed.
+    /// Returns the replica state on this node that is displayed but never committed.
     pub fn progress(&self) -> ProgressTable {
         self.shared.runner.progress.clone()
     }
 
-    /// The engine. Callers must use it on the cluster's containers only.
+    /// Returns the engine. Callers must use it only on this cluster's containers.
     pub fn engine(&self) -> &dyn Engine {
         &*self.shared.runner.engine
     }
 
-    /// Makes sure that the image of a service is on this node.
+    /// Ensures that a service's image is on this node.
     pub async fn pull(&self, names: (&DeploymentName, &ServiceName), service: &ServiceSpec) -> Result<(), UserError> {
         let pulled = self.shared.bring_image(names, service, |_| (), || ());
         Ok(pulled.await?)
     }
 
-    /// Asks the registry of a tag what that is now, with the cluster's login. The error is a text for users.
+    /// Resolves a tag in its registry, using the cluster's credentials. The error is a message for users.
     pub async fn look_up_image(&self, tag: &str) -> Result<jaco_types::ImageInfo, String> {
         crate::pull::look_up(self.engine(), tag, self.shared.runner.specs.login(tag)).await
     }
 
-    /// Puts an image of the engine into the image store, and takes it over: the cleanup removes it when no revision needs it. The error is
-    /// a text for users.
+    /// Pushes a local image to the image store and takes ownership of it, so that the cleanup removes it when no
+    /// revision needs it. The error is a message for users.
     pub async fn store_image(&self, reference: &str) -> Result<jaco_types::ImageInfo, String> {
         self.shared.images.store_image(reference).await.map_err(|error| error.to_string())
     }
 
-    /// Hands the image store the pinned images that the engine pulls by itself. It never ends.
+    /// Pushes the pinned images that Docker pulls directly to the image store. Never returns.
     pub async fn store_pulled_images(&self) {
         loop {
             self.shared.images.store_pulled().await;
@@ -284,12 +286,12 @@ impl Runtime {
         }
     }
 
-    /// Removes the images that JACO has brought to the engine and that no kept revision needs, and returns their names.
+    /// Removes the images that JACO added to Docker and that no retained revision needs, and returns their names.
     pub async fn clean_up_images(&self, cleanup: jaco_image_store::Cleanup) -> Result<Vec<String>, UserError> {
         self.shared.images.clean_up(cleanup).await
     }
 
-    /// Ends a freeze that was left behind, brings changed secrets to running containers, deletes the files of containers that are gone, and
+    /// Ends a leftover freeze, updates the secrets of running containers, deletes the files of removed containers, and
     /// reports written volumes.
     pub async fn tend_files(&self) -> Result<(), UserError> {
         let shared = &self.shared;
@@ -307,8 +309,8 @@ impl Runtime {
             .and(files.record_host_paths().await)
     }
 
-    /// Measures the anonymous volumes on which no container runs, and deletes the empty ones that no replica has. Deletes the content that
-    /// restores have replaced, once it has had its time, and the staged copies that no backup will use.
+    /// Measures the anonymous volumes that no running container mounts, and deletes the empty ones that no replica
+    /// needs. Also deletes expired content that restores replaced, and staging copies that no backup will use.
     pub async fn tend_idle_volumes(&self) -> Result<(), UserError> {
         let Some(holdings) = self.shared.holdings.borrow().clone() else { return Ok(()) };
         let files = &self.shared.runner.files;
@@ -322,7 +324,7 @@ impl Runtime {
         self.shared.runner.files.remove_abandoned_helpers(self.shared.clock.now_ms()).await
     }
 
-    /// Starts a helper container, and returns its standard input and output. It ends with its input.
+    /// Starts a helper container, and returns its standard input and output. It exits when its input closes.
     pub async fn start_tool(
         &self,
         tool: crate::files::tool::Tool,
@@ -335,22 +337,24 @@ impl Runtime {
         self.shared.runner.files.report_host_paths().await
     }
 
-    /// Counters for metrics.
+    /// Returns the counters for metrics.
     pub fn stats(&self) -> Arc<Stats> {
         Arc::clone(&self.shared.runner.stats)
     }
 
-    /// The present usage of this node and its containers. Takes up to a few seconds when there is no recent measurement.
+    /// Returns the current resource usage of this node and its containers. Takes up to a few seconds if there is no
+    /// recent measurement.
     pub async fn usage(&self) -> NodeUsage {
         self.shared.usage.measure(&self.shared.runner.engine, self.shared.machine, &self.own_containers()).await
     }
 
-    /// The usage since the last call with this period.
+    /// Returns the resource usage since the last call with this period.
     pub async fn usage_in(&self, period: &mut UsagePeriod) -> NodeUsage {
         period.end(&self.shared.runner.engine, self.shared.machine, &self.own_containers()).await
     }
 
-    /// A container that has ended is left out: the engine would be asked for nothing.
+    /// Returns the container of each replica on this node. Finished replicas are skipped, to avoid pointless Docker
+    /// calls.
     fn own_containers(&self) -> std::collections::BTreeMap<jaco_types::ReplicaId, String> {
         let view = self.shared.store.view();
         let own = view.on_node::<ReplicaObserved>(self.shared.node).filter(|replica| !replica.has_ended());

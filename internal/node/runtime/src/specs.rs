@@ -1,4 +1,4 @@
-//! Opens stored deployment specs: the store keeps a part of the containers' settings sealed.
+//! Decrypts stored deployment specs, in which some container settings are encrypted.
 
 use std::sync::Arc;
 
@@ -7,26 +7,26 @@ use jaco_types::{DeploymentName, DeploymentSpec, Secret};
 
 use crate::engine::Login;
 
-/// Opens stored specs, and the secrets and logins that they need.
+/// Decrypts stored specs, and the secrets and registry credentials that they need.
 pub trait SpecOpener: Send + Sync + 'static {
-    /// The spec of this revision, with its sealed parts opened.
+    /// Returns the spec of this revision with its encrypted parts decrypted.
     ///
     /// # Errors
-    /// The reason why the spec cannot be opened now; the runtime tries again.
+    /// Returns why the spec cannot be decrypted yet. The runtime retries.
     fn open(&self, deployment: &DeploymentName, revision: u64) -> Result<Arc<DeploymentSpec>, String>;
 
-    /// The value of a secret; `None` while this node cannot open it.
+    /// Returns a secret's value, or `None` while this node cannot decrypt it.
     fn secret(&self, _secret: &Secret) -> Option<SecretText> {
         None
     }
 
-    /// The login with which this image is pulled, if the cluster has one.
+    /// Returns the registry credentials for pulling this image, if the cluster has any.
     fn login(&self, _image: &str) -> Option<Login> {
         None
     }
 }
 
-/// Opens nothing: for a store without sealed specs.
+/// Decrypts nothing. For a cluster state without encrypted specs.
 pub struct NothingSealed;
 
 impl SpecOpener for NothingSealed {

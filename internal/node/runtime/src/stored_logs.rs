@@ -1,4 +1,4 @@
-//! Tells the part that stores logs which containers there are, and lets it read each to its end before that is removed.
+//! Passes the container list to the log store, and lets it read each log to the end before the container is removed.
 
 use std::collections::BTreeMap;
 
@@ -9,12 +9,12 @@ use crate::engine::Container;
 use crate::labels::replica_of;
 use crate::plan::{Records, owner_of};
 
-/// The part of the daemon that stores what containers print.
+/// The component of the daemon that stores container logs.
 pub trait StoredLogs: Send + Sync + 'static {
-    /// Takes note of all containers whose lines are to be stored. It is called before any step on them.
+    /// Receives all containers whose logs should be stored. Called before any step on them.
     fn follow(&self, containers: Vec<LoggedContainer>);
 
-    /// Waits, for a limited time, until the last lines of a container that has ended are stored.
+    /// Waits, with a timeout, until the last lines of an exited container are stored.
     fn read_to_end<'a>(&'a self, container: &'a str) -> BoxFuture<'a, ()>;
 }
 
@@ -30,7 +30,7 @@ impl StoredLogs for NoStoredLogs {
     }
 }
 
-/// The containers of replicas that have been started. Those of `jaco run` are left out.
+/// Returns the replica containers that have been started, excluding those of `jaco run`.
 pub(crate) fn logged(records: &Records<'_>, containers: &BTreeMap<String, Container>) -> Vec<LoggedContainer> {
     let logged = |container: &Container| {
         Some(LoggedContainer {
@@ -47,7 +47,8 @@ pub(crate) fn logged(records: &Records<'_>, containers: &BTreeMap<String, Contai
     containers.values().filter(|container| container.label(label::ONE_OFF).is_empty()).filter_map(logged).collect()
 }
 
-/// A container serves each revision that leaves its settings as they are. `None` for one that is being replaced or removed.
+/// Returns the revision that a container serves, which advances with every revision that leaves its settings unchanged.
+/// Returns `None` for a container that is being replaced or removed.
 fn revision_of(records: &Records<'_>, container: &Container) -> Option<u64> {
     let desired = &records.wanted.get(&owner_of(&records.wanted, container)?)?.desired;
     (desired.spec_hash.to_string() == container.label(label::SPEC_HASH)).then_some(desired.revision)

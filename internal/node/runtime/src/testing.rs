@@ -1,4 +1,4 @@
-//! Builds the records and the store for this crate's tests.
+//! Builds records and an in-memory store for this crate's tests.
 
 pub(crate) mod full_specs;
 pub(crate) mod lab;
@@ -119,7 +119,7 @@ pub(crate) fn cluster(id: &str, pool: &str) -> ClusterMeta {
     }
 }
 
-/// A store with a cluster, which tests fill as the scheduler would.
+/// A store with a cluster, which tests populate as the scheduler would.
 pub(crate) struct Bench {
     pub(crate) store: Arc<MemoryStore>,
 }
@@ -133,7 +133,7 @@ impl Bench {
         Bench { store }
     }
 
-    /// Stores a revision, and its replicas as desired on this node. Replaces earlier replicas with the same ids.
+    /// Stores a revision, and schedules its replicas on this node. Replaces earlier replicas with the same IDs.
     pub(crate) fn want(&self, spec: DeploymentSpec, revision: u64, replicas: Vec<ReplicaDesired>) {
         let mut transaction = Transaction::new("test");
         transaction.put(DeploymentRevision {

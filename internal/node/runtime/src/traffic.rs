@@ -1,17 +1,18 @@
-//! Lets the runtime end the requests to a container before it stops the container.
+//! Lets the runtime drain the requests to a container before stopping it.
 
 use std::time::Duration;
 
 use jaco_state::BoxFuture;
 
-/// The part of the daemon that sends requests to the containers of this node.
+/// The component of the daemon that sends requests to this node's containers.
 pub trait Traffic: Send + Sync + 'static {
-    /// Sends no new requests to this container, and resolves when the requests in flight are done or `limit` is over. Called after
-    /// the observation without the container's addresses is committed, and before its stop signal.
+    /// Stops sending new requests to this container, and completes when the in-flight requests have finished or `limit`
+    /// has elapsed. Called after the observation without the container's addresses is committed, and before its stop
+    /// signal.
     fn withdraw(&self, container_id: String, limit: Duration) -> BoxFuture<'_, ()>;
 }
 
-/// For a node that sends no requests to containers: there is nothing to wait for.
+/// For a node that sends no requests to containers, and so has nothing to drain.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct NoTraffic;
 

@@ -1,8 +1,8 @@
-//! Measures what the containers of this node, and the machine as a whole, use of processors, memory and network.
+//! Measures the CPU, memory and network usage of this node's containers and of the entire host.
 //!
-//! Engine and kernel count totals since the start. The present usage is the difference between two samples, so a first request waits for
-//! the second sample. A request within [`KEPT`] of the last one takes only one new sample, and requests within [`FRESH`] get the same
-//! answer.
+//! Docker and the kernel provide cumulative counters. The current usage is the difference between two samples, so the
+//! first request waits for a second sample. A request within [`KEPT`] of the last one takes only one new sample, and
+//! requests within [`FRESH`] receive the cached result.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -16,46 +16,47 @@ use tokio::time::Instant;
 
 use crate::engine::{Counters, Engine};
 
-/// An answer is used again for this time.
+/// How long a result is cached.
 const FRESH: Duration = Duration::from_secs(1);
-/// Time between the two samples of a first request.
+/// The time between the two samples of a first request.
 const INTERVAL: Duration = Duration::from_millis(500);
-/// A sample is used for comparison for this time: with an older one the result would be an average of the past.
+/// How long a sample serves as a baseline. With an older one, the result would be a historical average.
 const KEPT: Duration = Duration::from_secs(10);
-/// Containers whose counters are read at a time. Older engines answer all such calls of one second together, at its end.
+/// The number of containers whose counters are read concurrently. Older Docker versions respond to all such calls
+/// together at the end of each second.
 const AT_ONCE: usize = 64;
-/// A container is left out when the engine takes longer than this for its counters, because the caller waits.
+/// A container is omitted if Docker takes longer than this to return its counters, because the caller is waiting.
 const PATIENCE: Duration = Duration::from_secs(2);
 
-/// The present usage of a container or the machine.
+/// The current resource usage of a container or the host.
 #[derive(Debug, Clone, Copy, PartialEq, Default)]
 pub struct Usage {
-    /// Processors in use: 1.5 is one and a half.
+    /// CPU usage in cores: 1.5 means one and a half CPUs.
     pub processors: f64,
     /// As in [`Counters`].
     pub memory_bytes: u64,
     /// As in [`Counters`].
     pub memory_limit_bytes: u64,
-    /// Bytes a second.
+    /// Network bytes received per second.
     pub received_per_second: u64,
-    /// Bytes a second.
+    /// Network bytes sent per second.
     pub sent_per_second: u64,
-    /// Bytes a second, from disks.
+    /// Bytes read from disk per second.
     pub read_per_second: u64,
-    /// Bytes a second, to disks.
+    /// Bytes written to disk per second.
     pub written_per_second: u64,
 }
 
-/// The present usage of this node.
+/// The current resource usage of this node.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct NodeUsage {
-    /// The machine as a whole; `None` when its counters cannot be read.
+    /// The usage of the entire host, or `None` if its counters cannot be read.
     pub machine: Option<Usage>,
     /// The running containers, by replica.
     pub replicas: BTreeMap<ReplicaId, Usage>,
 }
 
-/// Reads the machine's counters.
+/// Reads the host's counters.
 pub type Machine = fn() -> Option<Counters>;
 
 type Counted = (Instant, Counters);
@@ -63,12 +64,12 @@ type Counted = (Instant, Counters);
 #[derive(Debug, Clone, Default)]
 struct Sample {
     machine: Option<Counted>,
-    /// By container id, because the counters of a replica's next container begin at zero.
+    /// Keyed by container ID, because the counters of a replica's next container start at zero.
     containers: BTreeMap<String, Counted>,
 }
 
 impl Sample {
-    /// Whether every container that runs in the later sample ran in this one, too.
+    /// Whether every container in the later sample is also in this one.
     fn covers(&self, later: &Sample) -> bool {
         later.containers.keys().all(|container| self.containers.contains_key(container))
     }
@@ -77,18 +78,18 @@ impl Sample {
 #[derive(Debug)]
 struct Measured {
     at: Instant,
-    /// Ids of the containers that were to be measured.
+    /// IDs of the containers whose measurement was requested.
     requested: BTreeSet<String>,
     sample: Sample,
     usage: NodeUsage,
 }
 
-/// The last measurement.
+/// Measures resource usage, and caches the last measurement.
 #[derive(Debug, Default)]
 pub(crate) struct UsageMeter(Mutex<Option<Measured>>);
 
 impl UsageMeter {
-    /// Measures the machine and these containers, given by replica.
+    /// Measures the host and these containers, which are keyed by replica.
     pub(crate) async fn measure(
         &self,
         engine: &Arc<dyn Engine>,
@@ -97,7 +98,7 @@ impl UsageMeter {
     ) -> NodeUsage {
         let mut last = self.0.lock().await;
         let requested: BTreeSet<String> = containers.values().cloned().collect();
-        // The last sample is of no use when it lacks a container that was made since.
+        // The last sample is useless if it lacks a container that was created since.
         let kept = last.as_ref();
         let kept = kept.filter(|measured| requested.is_subset(&measured.requested) && measured.at.elapsed() < KEPT);
         if let Some(measured) = kept.filter(|measured| measured.at.elapsed() < FRESH) {
@@ -117,12 +118,13 @@ impl UsageMeter {
     }
 }
 
-/// The sample from which the next period is counted. One caller keeps it, so that its periods leave no time out.
+/// The baseline sample for the next period. A single caller owns it, so that its periods have no gaps.
 #[derive(Debug, Default)]
 pub struct UsagePeriod(Sample);
 
 impl UsagePeriod {
-    /// The usage since the last call; the first has no machine. A container that is new has only its memory.
+    /// Returns the usage since the last call. The first call returns no host usage, and a new container reports only
+    /// its memory.
     pub(crate) async fn end(
         &mut self,
         engine: &Arc<dyn Engine>,
@@ -140,7 +142,8 @@ impl UsagePeriod {
 async fn sample(engine: &Arc<dyn Engine>, machine: Machine, containers: &BTreeMap<ReplicaId, String>) -> Sample {
     let counted = stream::iter(containers.values().cloned()).map(|container| async move {
         let counters = tokio::time::timeout(PATIENCE, engine.counters(&container)).await;
-        // A container that has ended meanwhile uses nothing. An engine that does not answer is reported by the reconciler.
+        // A container that has exited in the meantime uses nothing. The reconciler reports an unresponsive Docker
+        // daemon.
         let counters = counters.ok()?.ok()??;
         Some((container, (Instant::now(), counters)))
     });
@@ -160,10 +163,10 @@ fn usage(before: &Sample, after: &Sample, containers: &BTreeMap<ReplicaId, Strin
     }
 }
 
-/// The usage between two samples.
+/// Returns the usage between two samples.
 fn between((then, before): &Counted, (now, after): &Counted) -> Usage {
     let seconds = now.duration_since(*then).as_secs_f64().max(0.001);
-    // A counter that went back has begun again at zero.
+    // A counter that decreased has been reset to zero.
     let per_second = |before: u64, after: u64| (after.saturating_sub(before) as f64 / seconds) as u64;
     Usage {
         processors: after.busy.saturating_sub(before.busy).as_secs_f64() / seconds,
@@ -192,7 +195,7 @@ mod tests {
         let fake = FakeEngine::new(Arc::new(SystemClock::new()));
         let engine: Arc<dyn Engine> = fake.clone();
         let begin = Instant::now();
-        // Half a processor, 10 MiB, and 1,000 bytes a second out.
+        // Half a CPU, 10 MiB of memory, and 1,000 bytes sent per second.
         fake.state().counters = Some(Box::new(move |container| {
             let passed = begin.elapsed();
             (container == "c1").then(|| Counters {
@@ -249,7 +252,7 @@ mod tests {
         assert_eq!(figures, [(5, 10), (5, 0)]);
     }
 
-    /// A busy node measures by itself, also between the creation of a container and its start.
+    /// A busy node takes its own measurements, possibly between a container's creation and its start.
     #[tokio::test(start_paused = true)]
     async fn a_container_that_did_not_run_at_the_last_sample_is_measured() {
         let fake = FakeEngine::new(Arc::new(SystemClock::new()));

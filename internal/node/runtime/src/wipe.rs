@@ -1,4 +1,4 @@
-//! Stops or removes all containers of a cluster, on a machine that must not run them.
+//! Stops or removes all of a cluster's containers on a host that must not run them.
 
 use std::collections::BTreeSet;
 
@@ -7,22 +7,22 @@ use jaco_types::label;
 use crate::container::DEFAULT_GRACE;
 use crate::engine::{Engine, EngineError};
 
-/// Stops and removes every container of a cluster, all at once and each with its own grace period, and then its networks. Volumes stay,
-/// also anonymous ones, and so does everything without the cluster's id.
+/// Stops and removes all of a cluster's containers concurrently, each with its own grace period, and then removes its
+/// networks. Volumes are kept, including anonymous ones, as is everything without the cluster's ID.
 ///
-/// An object that is already gone is no failure. After a failure the rest is removed all the same, and the first error is returned; a
-/// repeated call continues.
+/// An object that no longer exists is not a failure. After a failure, the remaining objects are still removed and the
+/// first error is returned. Calling it again resumes the work.
 ///
 /// # Errors
-/// The engine did not answer, or refused to remove an object.
+/// Docker did not respond, or failed to remove an object.
 pub async fn wipe(engine: &dyn Engine, cluster_id: &str) -> Result<(), EngineError> {
     let containers = engine.list(label::CLUSTER_ID, cluster_id).await?;
     let removals = containers.iter().map(|container| async move {
-        // Without the list of its anonymous volumes the removal would delete them.
+        // Without the list of anonymous volumes to keep, the removal would delete them.
         let found = engine.inspect(container).await?;
         let kept: BTreeSet<String> =
             found.iter().flat_map(|found| found.kept_volumes().into_values()).cloned().collect();
-        // The result does not matter: the removal kills a process that still runs, and reports a failure.
+        // Ignore the result: the removal kills a process that is still running, and reports any failure.
         let _ = stop(engine, container).await;
         engine.remove(container, &kept).await
     });
@@ -38,10 +38,11 @@ pub async fn wipe(engine: &dyn Engine, cluster_id: &str) -> Result<(), EngineErr
     first_error
 }
 
-/// Stops every container of a cluster, all at once and each with its own grace period. They stay, with their anonymous volumes.
+/// Stops all of a cluster's containers concurrently, each with its own grace period. The containers and their anonymous
+/// volumes are kept.
 ///
 /// # Errors
-/// The engine did not answer, or refused to stop a container.
+/// Docker did not respond, or failed to stop a container.
 pub async fn stop_all(engine: &dyn Engine, cluster_id: &str) -> Result<(), EngineError> {
     let containers = engine.list(label::CLUSTER_ID, cluster_id).await?;
     let mut first_error = Ok(());

@@ -1,10 +1,10 @@
-//! Asks the cluster, right before an exclusive container starts, whether this node still has its slot.
+//! Confirms with the cluster, immediately before an exclusive container starts, that this node still owns its slot.
 //!
-//! This node's own view may be behind: a slot that it shows as this node's may belong to another node by now. So the slot is read from
-//! the whole cluster, and the lease must cover both that read and the start.
+//! The local view may be stale, and the slot may already belong to another node. The slot is therefore read with a
+//! linearizable read, and the lease must cover both that read and the start.
 //!
-//! After the read no other node gets the slot until this node's lease and the time to stop after it are over, or until this node gives back
-//! the slot. It never gives back a slot while a step for its replica is under way.
+//! After the read, no other node can acquire the slot until this node's lease and the following stop deadline have
+//! expired, or this node releases the slot. The node never releases a slot while a step for its replica is in progress.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,10 +14,10 @@ use jaco_types::{ExclusiveSlot, NodeId, ReplicaId};
 
 use super::Exclusive;
 
-/// Longest wait for the cluster's answer, which takes time from the lease.
+/// The timeout for the linearizable read, which uses up lease time.
 const READ_LIMIT: Duration = Duration::from_secs(3);
 
-/// Checks whether an exclusive container may be started here.
+/// Checks whether an exclusive container may start on this node.
 pub(crate) struct StartRight {
     store: Arc<dyn Store>,
     node: NodeId,
@@ -27,25 +27,25 @@ pub(crate) struct StartRight {
 /// Why an exclusive container may not be started.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum StartDenied {
-    /// There is no lease, or it ends too soon.
+    /// There is no lease, or it expires too soon.
     #[error("this node's lease does not cover a start")]
     NoLease,
-    /// The cluster could not answer.
+    /// The linearizable read failed.
     #[error("the slot cannot be read from the cluster")]
     Unread(#[source] ProposeError),
-    /// The cluster did not answer in time.
+    /// The cluster did not respond in time.
     #[error("the slot was not read from the cluster within {} s", READ_LIMIT.as_secs())]
     TimedOut,
-    /// No node has the slot; only the leader may give it to one.
+    /// No node owns the slot, and only the leader may assign it.
     #[error("nobody has the slot")]
     Free,
-    /// Another node has the slot.
+    /// Another node owns the slot.
     #[error("the slot belongs to node {owner} now")]
     Elsewhere {
-        /// That node.
+        /// The owning node.
         owner: NodeId,
     },
-    /// The container was made for an earlier epoch of the slot.
+    /// The container was created for an earlier epoch of the slot.
     #[error("the slot is of epoch {held} now, and the container of {made:?}")]
     OtherEpoch {
         /// The slot's epoch.
@@ -53,10 +53,10 @@ pub(crate) enum StartDenied {
         /// The container's epoch, if it has one.
         made: Option<u64>,
     },
-    /// The container may need longer to stop than the cluster would wait before it gives the slot to another node.
+    /// The container may take longer to stop than the cluster waits before it reassigns the slot.
     #[error("the container may take {wanted:?} to stop, and the slot allows {allowed:?}")]
     TakesTooLong {
-        /// The container's time to stop.
+        /// The container's stop timeout.
         wanted: Duration,
         /// The time that the slot allows.
         allowed: Duration,
@@ -64,12 +64,12 @@ pub(crate) enum StartDenied {
 }
 
 impl StartRight {
-    /// Without `exclusive` every start is denied.
+    /// Creates the gate. Without `exclusive`, every start is denied.
     pub(crate) fn new(store: Arc<dyn Store>, node: NodeId, exclusive: Option<Exclusive>) -> Self {
         StartRight { store, node, exclusive }
     }
 
-    /// Whether a container that was made in this epoch, with this stop grace, may be started now.
+    /// Checks that a container that was created in this epoch, with this stop grace period, may start now.
     pub(crate) async fn confirm(
         &self,
         replica: &ReplicaId,
@@ -83,7 +83,7 @@ impl StartRight {
         self.check_lease()
     }
 
-    /// Whether the newest lease covers a start.
+    /// Checks that the latest lease lasts long enough for a start.
     fn check_lease(&self) -> Result<(), StartDenied> {
         let exclusive = self.exclusive.as_ref().ok_or(StartDenied::NoLease)?;
         let now = exclusive.clock.monotonic();

@@ -1,4 +1,4 @@
-//! Decides when a replica has ended for good, by the restart policy of its service. Pure.
+//! Decides from a service's restart policy when a replica has finished permanently. Pure.
 
 use std::time::Duration;
 
@@ -7,17 +7,17 @@ use jaco_types::{ReplicaObserved, ReplicaState, RestartLimits, RestartMode, Serv
 use super::{Facts, SUSTAINED_MS, Wanted, restart_pause};
 use crate::engine::Container;
 
-/// Exit codes from this one on stand for a signal, or for an engine that has lost the process.
+/// Exit codes from this value up mean a signal, or that Docker lost track of the process.
 const KILLED: i64 = 128;
-/// A `delay` of 0 must not keep the engine busy.
+/// Prevents a `delay` of 0 from causing a busy restart loop.
 const LEAST_DELAY_MS: u64 = 100;
 
-/// Why a replica is not started again.
+/// Why a replica is not restarted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FinalState {
-    /// It has succeeded. Only a new spec runs it again.
+    /// It succeeded. Only a new spec runs it again.
     Completed,
-    /// It has no attempt left until the next apply.
+    /// It has no attempts left until the next apply.
     Failed,
 }
 
@@ -28,19 +28,19 @@ impl FinalState {
     }
 }
 
-/// What has ended the process of a container.
+/// Why a container's process exited.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum EndCause {
-    /// Its program, so the exit code counts.
+    /// The process exited on its own, so its exit code counts.
     Program,
-    /// A shutdown or a power cut may have. That says nothing about its program.
+    /// A shutdown or power failure may have stopped it, so the exit code is meaningless.
     Shutdown,
-    /// A signal of the engine has ended a task. Either a user has asked for that, or the engine is about to shut down.
+    /// A signal from Docker stopped a task. Either a user requested that, or Docker is about to shut down.
     Signal,
 }
 
 impl EndCause {
-    /// The cause, supposing that the container has ended.
+    /// Returns the cause, assuming that the container has exited.
     pub(super) fn of(wanted: &Wanted<'_>, container: &Container, facts: &Facts<'_>) -> Self {
         let has_own_stop_signal = wanted.service.container.stop_signal.is_some();
         if facts.signals.has_cut_off(container, has_own_stop_signal) && wanted.is_task() {
@@ -73,7 +73,7 @@ impl RestartPolicy {
         self.mode != RestartMode::Always && exit_code == 0
     }
 
-    /// Whether a replica is given up after this many failures in a row.
+    /// Whether restarts stop after this many consecutive failures.
     pub(super) fn gives_up(self, failures: u32) -> bool {
         self.mode == RestartMode::No || self.limits.max_attempts.is_some_and(|restarts| failures > restarts)
     }
@@ -82,8 +82,8 @@ impl RestartPolicy {
         self.limits.delay.map_or(restart_pause(failures), |delay| milliseconds(delay).max(LEAST_DELAY_MS))
     }
 
-    /// A run of this length resets the count of failures. With `max_attempts` and no `window` the count is never reset: a slow job that
-    /// fails would restart for ever.
+    /// Returns the run length that resets the failure count. With `max_attempts` and no `window`, the count is never
+    /// reset, or a job that fails slowly would restart forever.
     pub(super) fn window_ms(self) -> u64 {
         self.limits
             .window

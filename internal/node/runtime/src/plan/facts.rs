@@ -1,4 +1,4 @@
-//! Defines what a plan knows about this node beside the records of the store.
+//! Defines the node-local inputs of a plan, which are not part of the cluster state.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,36 +9,38 @@ use crate::engine::Container;
 use crate::lease::ExclusivePermits;
 use crate::now::Now;
 
-/// State of this node that is not in the store.
+/// The state of this node that is not in the cluster state.
 #[derive(Debug, Clone, Copy)]
 pub struct Facts<'a> {
-    /// Time.
+    /// The current time.
     pub now: Now,
-    /// Whether the store has caught up with the leader since this process started.
+    /// Whether the local cluster state has caught up with the leader since this process started.
     pub caught_up: bool,
-    /// Whether the containers were watched since the last plan. Otherwise a container that has ended counts as no failure.
+    /// Whether the containers were watched continuously since the last plan. If not, an exited container does not count
+    /// as a failure.
     pub watched: bool,
-    /// Whether observations are being written: the committed ones may be about to change.
+    /// Whether observations are being written, so the committed ones may be about to change.
     pub reporting: bool,
-    /// The node's right to run exclusive replicas.
+    /// The node's permission to run exclusive replicas.
     pub permits: &'a ExclusivePermits,
-    /// Our cluster's containers on this node, by engine id.
+    /// This cluster's containers on this node, by ID.
     pub containers: &'a BTreeMap<String, Container>,
-    /// The signals that the engine has sent to them.
+    /// The signals that Docker has sent to them.
     pub signals: &'a Signals,
-    /// Replicas with a step under way.
+    /// The replicas with a step in progress.
     pub busy: &'a BTreeSet<ReplicaId>,
-    /// Engine ids of containers that are being stopped and removed, and so cannot serve a replica again.
+    /// IDs of containers that are being stopped and removed, and so cannot be reused for a replica.
     pub retiring: &'a BTreeSet<String>,
     /// Volumes that are being copied. No container may run on them.
     pub held_volumes: &'a BTreeSet<String>,
-    /// Replicas whose volumes a backup is about to freeze, or has frozen. Their steps wait.
+    /// Replicas whose volumes a backup has frozen or is about to freeze. Their steps are deferred.
     pub settled: &'a BTreeSet<ReplicaId>,
-    /// Wall time of the boot, or of the engine's return. A container that ended before may have been stopped by a shutdown.
+    /// The wall clock time at which the host booted or Docker came back up. A container that exited earlier may have
+    /// been stopped by a shutdown.
     pub engine_since_ms: u64,
-    /// The monotonic time since which the machine shuts down. Containers are only stopped then.
+    /// The monotonic time at which the host began shutting down. From then on, containers are only stopped.
     pub shutdown_since_ms: Option<u64>,
-    /// The length of a trial without a health check and without a `monitor`.
+    /// The duration of health verification for a service with no health check and no `monitor`.
     pub default_monitor: std::time::Duration,
 }
 

@@ -1,7 +1,7 @@
-//! Keeps the containers of global services running while their node comes back. Pure.
+//! Keeps the containers of global services running while their node recovers from being down. Pure.
 //!
-//! The leader removes the global replicas of a node that is down, and makes the same ones again when it is ready. A node that was only
-//! cut off learns of the removal first, and would replace containers that have served all the time.
+//! The leader removes the global replicas of a node that is down, and recreates them when it is ready. A node that was
+//! only partitioned sees the removal first, and would otherwise replace containers that never stopped serving.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,24 +12,24 @@ use crate::engine::Container;
 use crate::labels::{epoch_of, replica_of};
 use crate::now::Now;
 
-/// Time for the leader to give a ready node its replicas.
+/// The time allowed for the leader to schedule replicas on a node that became ready.
 const PLACED_WITHIN_MS: u64 = 2_000;
-/// A cordon or an apply does not wake a node that has no replica of the deployment.
+/// Polling is needed because a cordon or an apply does not wake a node that has no replica of the deployment.
 const CHECK_MS: u64 = 500;
 
-/// How far this node has come with its return.
+/// The progress of this node's recovery.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) enum Homecoming {
     #[default]
     Over,
-    /// The node is not ready, and so gets no replicas.
+    /// The node is not ready, so no replicas are scheduled on it.
     Away,
-    /// It waits for its replicas until this monotonic time.
+    /// The node is ready, and waits for its replicas until this monotonic time.
     Ready { until_ms: u64 },
 }
 
 impl Homecoming {
-    /// The stage by the node's present state.
+    /// Returns the next phase, based on the node's current status.
     pub(crate) fn follow(self, records: &Records<'_>, now: Now) -> Self {
         let status = records.view.get::<NodeStatus>(&records.node.to_string());
         if status.is_some_and(|status| status.is_silent() || status.state == NodeState::Joining) {
@@ -42,7 +42,7 @@ impl Homecoming {
         }
     }
 
-    /// The monotonic time of the next look at the expected replicas.
+    /// Returns the monotonic time at which to check the expected replicas again.
     pub(crate) fn next_check(self, now: Now) -> Option<u64> {
         match self {
             Homecoming::Ready { until_ms } => Some(until_ms),
@@ -51,7 +51,8 @@ impl Homecoming {
         }
     }
 
-    /// The replicas that are not wanted now, but are expected to be wanted again with the container that they have.
+    /// Returns the replicas that are not currently desired, but are expected to be scheduled again and keep their
+    /// container.
     pub(crate) fn expected(
         self,
         records: &Records<'_>,
@@ -80,10 +81,10 @@ fn is_expected(records: &Records<'_>, id: &ReplicaId, container: &Container, now
     let own_id = ReplicaId::global(&observed.deployment, &observed.service, &node.hostname);
     let is_same = own_id.is_ok_and(|own| own == *id) && container.label(label::SPEC_HASH) == service.hash().as_str();
     let gets_replica = service.stopped.is_none() && !node.cordoned && view.get::<NodeOperation>(&key).is_none();
-    // An operator may have given up the data of this node meanwhile, and a lease must end on time.
+    // An operator may have abandoned this node's data in the meantime, and a lease must expire on time.
     let has_data = service.is_stateful() || container.unnamed_data().next().is_some();
     let may_linger = !has_data && epoch_of(container).is_none();
-    // The new replica gets requests by the observation from before the absence, until the next report.
+    // Until the next report, requests are routed to the new replica based on the observation from before the outage.
     let is_same_run =
         observed.container_id.as_ref() == Some(&container.id) && observed.started_at_ms == container.started_at_ms;
     let is_as_reported = is_same_run && is_serving(container, now);

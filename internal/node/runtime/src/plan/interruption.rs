@@ -1,18 +1,18 @@
-//! Remembers since when a container has been found stopped, for the waits of [`super::start_order`]. Pure.
+//! Tracks when a container was found stopped, for the timeouts in [`super::start_order`]. Pure.
 
 use super::Facts;
 use crate::engine::Container;
 
-/// A container that was found stopped when the daemon or the engine came back. Times are monotonic.
+/// A container that was found stopped after the daemon or Docker restarted. Times are monotonic.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Interruption {
     pub(super) found_at: u64,
-    /// When the store had caught up with a leader.
+    /// When the local cluster state caught up with a leader.
     pub(super) caught_up_at: Option<u64>,
 }
 
 impl Interruption {
-    /// The interruption of a replica with this container, given the one of the last plan.
+    /// Returns the interruption of a replica with this container, given its value in the previous plan.
     pub(super) fn follow(before: Option<Self>, container: Option<&Container>, facts: &Facts<'_>) -> Option<Self> {
         container.filter(|container| !container.is_up() && container.started_at_ms.is_some())?;
         let now = facts.now.mono_ms;

@@ -1,6 +1,7 @@
-//! Remembers the failures, pauses and pending changes of each replica from one plan to the next.
+//! Keeps each replica's failures, backoff and pending changes in memory between plans.
 //!
-//! After a restart of the daemon the memory begins with the committed observation, so that no failure is forgotten or invented.
+//! After a daemon restart, this state is initialized from the committed observation, so that no failure is lost or
+//! invented.
 
 mod ending;
 mod steps;
@@ -18,39 +19,39 @@ use crate::engine::{Container, Health, ProcessState};
 use crate::now::{Now, Stopwatch};
 pub use ending::Ending;
 
-/// Window in which restarts are counted as flapping, milliseconds.
+/// The window in which restarts count toward flapping, in milliseconds.
 const FLAP_WINDOW_MS: u64 = 60_000;
-/// Failures in the window that make a replica flapping.
+/// The number of failures within the window at which a replica is flapping.
 const FLAPS: usize = 3;
-/// A failure in this time before the engine went away does not count: an engine that shuts down first stops its containers, and gives each
-/// up to 15 s.
+/// A failure within this time before Docker became unavailable does not count. When Docker shuts down, it first stops
+/// its containers and allows each up to 15 s.
 const ENGINE_STOP_MS: u64 = 20_000;
 /// One run of one container.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Run {
-    /// Engine id.
+    /// The container ID.
     pub container: String,
-    /// Time of its start, by the engine's clock.
+    /// The start time, by Docker's clock.
     pub started_at_ms: Option<u64>,
 }
 
 impl Run {
-    /// The last run of a container.
+    /// Returns the latest run of a container.
     pub fn of(container: &Container) -> Self {
         Run { container: container.id.clone(), started_at_ms: container.started_at_ms }
     }
 }
 
-/// The port of a route on which a run on trial does not accept connections.
+/// A route's port on which a run under health verification does not accept connections.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct ClosedPort {
     run: Run,
     pub(super) port: u16,
-    /// The monotonic time of the run's first refusal. A wall clock that is set must not fail a trial.
+    /// The monotonic time of the run's first refused connection. A wall clock change must not fail the verification.
     pub(super) since_ms: u64,
 }
 
-/// A failure that was counted, with what is needed to take it back.
+/// A counted failure, with the data needed to undo it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct CountedFailure {
     /// Monotonic time.
@@ -58,7 +59,7 @@ pub(super) struct CountedFailure {
     failures_before: u32,
 }
 
-/// Whether the image of the wanted generation is on this node.
+/// Whether the image of the desired generation is on this node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum ImageState {
     /// Not checked yet.
@@ -75,18 +76,18 @@ pub enum ImageState {
 /// Why the last step failed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Problem {
-    /// State that the replica has because of it.
+    /// The replica state that results from the failure.
     pub state: ReplicaState,
     /// Error code that users see.
     pub code: ErrorCode,
     /// What happened, in one line.
     pub message: String,
-    /// Further facts, by name.
+    /// Additional details, by name.
     pub details: BTreeMap<String, String>,
 }
 
 impl Problem {
-    /// Marks it as one that does not pass by itself, if it is. Users then need not wait for the replica.
+    /// Marks the problem as permanent if `is_permanent` is set, so that clients need not wait for the replica.
     #[must_use]
     pub fn permanent_if(mut self, is_permanent: bool) -> Self {
         if is_permanent {
@@ -96,76 +97,77 @@ impl Problem {
     }
 }
 
-/// The memory of one replica.
+/// The in-memory state of one replica, kept between plans.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Memory {
-    /// The replica's generation that this memory belongs to.
+    /// The replica generation that this state belongs to.
     pub generation: u64,
-    /// The attempt that this memory belongs to.
+    /// The attempt that this state belongs to.
     pub attempt: u64,
-    /// The restart settings of its service.
+    /// The service's restart settings.
     pub policy: RestartPolicy,
-    /// Present when it is not started again.
+    /// Set if the replica will not be restarted.
     pub final_state: Option<FinalState>,
-    /// Failures in a row.
+    /// The number of consecutive failures.
     pub failures: u32,
-    /// Restarts since the generation began, without the starts after a hold.
+    /// The number of restarts in this generation, excluding starts after a volume lock.
     pub restart_count: u32,
-    /// Whether a hold is the only reason for which its container was stopped.
+    /// Whether a volume lock is the only reason that the container was stopped.
     pub(super) is_stopped_for_hold: bool,
-    /// The last run whose end or failing health check was counted, so that each counts only once.
+    /// The last run whose exit or failed health check was counted, so that each counts only once.
     pub judged: Option<Run>,
     /// How the last failed run ended.
     pub ending: Option<Ending>,
-    /// What users are told of its past.
+    /// The recent exit and OOM kills that are reported to users.
     pub mishaps: Mishaps,
-    /// No attempt before this monotonic time.
+    /// The earliest monotonic time of the next attempt.
     pub retry_at: Option<u64>,
-    /// The same time on the wall clock; only after a failure of the container, not of a step.
+    /// The same time on the wall clock. Set only after a container failure, not after a failed step.
     pub next_attempt_ms: Option<u64>,
-    /// Dependencies that had no running replica at the last plan; recorded only while the container fails.
+    /// Dependencies that had no running replica at the last plan. Recorded only while the container is failing.
     pub missing_dependencies: BTreeSet<ServiceName>,
-    /// Whether its image is on this node.
+    /// Whether the replica's image is on this node.
     pub image: ImageState,
-    /// Pulls that failed since the generation or attempt began.
+    /// The number of failed pulls in this generation and attempt.
     pub failed_pulls: u32,
     /// Why the last step failed.
     pub problem: Option<Problem>,
-    /// Steps that failed in a row.
+    /// The number of consecutive failed steps.
     pub failed_steps: u32,
-    /// The run that serves, and since when on the wall clock.
+    /// The serving run, and the wall clock time at which it began serving.
     pub running_since: Option<(Run, u64)>,
-    /// How long that run has served, for its trial.
+    /// How long that run has been serving, for health verification.
     pub(super) serving_for: Stopwatch,
-    /// The last run that was seen up, and how long it has been, for its trial.
+    /// The last run that was seen running and its uptime, for health verification.
     pub(super) up_for: Option<(Run, Stopwatch)>,
-    /// The run that was found alive after the time of its trial.
+    /// The run that passed the final check of health verification.
     pub passed: Option<Run>,
-    /// What the last try of the routes' ports has found, if one was closed.
+    /// The closed port that the last check of the routes' ports found, if any.
     pub(super) closed: Option<ClosedPort>,
-    /// Containers that were taken out of routing before their stop, with the monotonic time of that.
+    /// Containers that were removed from routing before their stop, with the monotonic time of the removal.
     pub withdrawing: BTreeMap<String, u64>,
-    /// Containers that the runtime or the guard stops: their next end is no failure.
+    /// Containers that the runtime or the guard is stopping. Their next exit is not a failure.
     pub halted: BTreeSet<String>,
     /// Monotonic times of recent failures.
     pub recent: Vec<u64>,
-    /// Present from a reboot or a restart of the engine until the container is up again.
+    /// Set after a reboot or a Docker restart, until the container is running again.
     pub(super) interruption: Option<Interruption>,
-    /// Since when a task that a signal has ended waits to see whether the engine shuts down; monotonic.
+    /// The monotonic time since which a task that was stopped by a signal has been waiting to see whether Docker shuts
+    /// down.
     pub(super) cut_off_at: Option<u64>,
     /// The last ten states.
     pub history: Vec<StateChange>,
-    /// The last failure, which is taken back when the engine's shutdown has caused it.
+    /// The last failure, which is undone if a Docker shutdown turns out to have caused it.
     pub(super) undo: Option<CountedFailure>,
 }
 
-/// When a container's last run has ended, on the wall clock; now, if it is still up.
+/// Returns the wall clock time at which a container's last run ended, or the current time if it is still running.
 fn end_ms(container: &Container, now: Now) -> u64 {
     if container.is_up() { now.wall_ms } else { container.finished_at_ms.unwrap_or(now.wall_ms) }
 }
 
 impl Memory {
-    /// The memory after a start of the daemon.
+    /// Restores the state from the committed observation after a daemon restart.
     pub fn seed(observed: &ReplicaObserved) -> Self {
         let run =
             observed.container_id.clone().map(|container| Run { container, started_at_ms: observed.started_at_ms });
@@ -186,7 +188,7 @@ impl Memory {
         }
     }
 
-    /// Clears failures and pauses when the wanted generation or attempt has changed.
+    /// Resets failures and backoff when the desired generation or attempt has changed.
     pub fn follow(&mut self, desired: &ReplicaDesired) {
         if (self.generation, self.attempt) == (desired.generation, desired.attempt) {
             return;
@@ -215,8 +217,8 @@ impl Memory {
         self.undo = None;
     }
 
-    /// Updates the memory from the replica's container. One that a shutdown has ended is started again, and that is no failure of the
-    /// replica.
+    /// Updates the state from the replica's container. A container that a shutdown stopped is restarted without
+    /// counting as a failure.
     pub fn note(&mut self, container: &Container, now: Now, cause: EndCause) {
         let cut_off_at = self.cut_off_at.take();
         self.note_missed_kill(container, now);
@@ -236,7 +238,7 @@ impl Memory {
         if !(unhealthy || ended) || self.judged.as_ref() == Some(&run) {
             return;
         }
-        // A result cannot be taken back once the leader has acted on it.
+        // Wait before reporting a result, because it cannot be undone once the leader has acted on it.
         let shutdown_by = cut_off_at.unwrap_or(now.mono_ms) + ENGINE_STOP_MS;
         if ended && cause == EndCause::Signal && !self.halted.contains(&container.id) && now.mono_ms < shutdown_by {
             self.cut_off_at = cut_off_at.or(Some(now.mono_ms));
@@ -261,7 +263,7 @@ impl Memory {
         if ended && cause == EndCause::Program && self.policy.is_success(container.exit_code) {
             self.final_state = Some(FinalState::Completed);
             self.failures = 0;
-            // An earlier run is no longer its last ending.
+            // An earlier failure is no longer the most recent exit.
             self.mishaps.last_ending = None;
             return;
         }
@@ -279,7 +281,8 @@ impl Memory {
         self.next_attempt_ms = Some(now.wall_ms + pause);
     }
 
-    /// Records that the container is on a held volume. It must be called before [`Memory::note`], which forgets who has stopped a run.
+    /// Records that the container is on a locked volume. Must be called before [`Memory::update`], which forgets who
+    /// stopped a run.
     pub(super) fn note_hold(&mut self, container: &Container) {
         let has_failed = self.judged == Some(Run::of(container));
         if self.halted.contains(&container.id) && !has_failed {
@@ -287,7 +290,7 @@ impl Memory {
         }
     }
 
-    /// The event of a kill is lost while the daemon is away, but the engine remembers that the run had one.
+    /// Records an OOM kill whose event was lost while the daemon was down. Docker still reports that the run had one.
     fn note_missed_kill(&mut self, container: &Container, now: Now) {
         let is_known = self.mishaps.memory_kills_ms.last().copied() >= container.started_at_ms;
         if container.oom_killed && !is_known {
@@ -296,12 +299,13 @@ impl Memory {
         }
     }
 
-    /// Whether the replica has failed so often in a row that users must see it. Attempts continue.
+    /// Whether the replica has failed often enough in a row to be reported. Restarts continue.
     pub fn is_exhausted(&self) -> bool {
         self.failures >= MAX_FAILURES
     }
 
-    /// Records the dependencies without a running replica. When one of them has started, a failed container is started again at once.
+    /// Records the dependencies that have no running replica. When one of them starts, a failed container is restarted
+    /// immediately.
     pub fn note_dependencies(&mut self, missing: BTreeSet<ServiceName>) {
         let came_up = self.missing_dependencies.iter().any(|service| !missing.contains(service));
         self.missing_dependencies = missing;
@@ -316,7 +320,8 @@ impl Memory {
     }
 
     fn note_serving(&mut self, container: &Container, run: Run, now: Now) {
-        // The container is healthy again. If its health check fails once more in this run, or the run ends, that is another failure.
+        // The container is healthy again. If its health check fails again in this run, or the run ends, that counts as
+        // a new failure.
         if self.judged.as_ref() == Some(&run) {
             self.judged = None;
         }
@@ -338,7 +343,7 @@ impl Memory {
         }
     }
 
-    /// How long the failed run had served, milliseconds.
+    /// Returns how long the failed run had been serving, in milliseconds.
     fn served_ms(&self, container: &Container, run: &Run, now: Now) -> u64 {
         let end = end_ms(container, now);
         match &self.running_since {
@@ -348,7 +353,8 @@ impl Memory {
         }
     }
 
-    /// The engine went away: takes back a failure that was counted just before, because the engine's shutdown has caused it.
+    /// Handles Docker becoming unavailable: undoes a failure that was counted just before, because Docker's shutdown
+    /// caused it.
     pub fn engine_lost(&mut self, now: Now) {
         if let Some(counted) = self.undo.take()
             && counted.at_ms + ENGINE_STOP_MS > now.mono_ms
@@ -360,7 +366,7 @@ impl Memory {
         }
     }
 
-    /// Whether the replica fails so often that its state should not change to running with each short run.
+    /// Whether the replica fails so often that a short run should not change its state to running.
     pub fn flapping(&self, now: Now) -> bool {
         self.recent.iter().filter(|&&at| at + FLAP_WINDOW_MS > now.mono_ms).count() >= FLAPS
     }

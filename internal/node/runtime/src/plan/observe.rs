@@ -1,6 +1,6 @@
-//! Derives the observation of a replica that this node reports. Pure.
+//! Derives the observed state that this node reports for a replica. Pure.
 //!
-//! Equal input gives an equal observation, so that an idle node has nothing to write.
+//! The same input produces the same observation, so an idle node has nothing to write.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, UNIX_EPOCH};
@@ -16,7 +16,7 @@ use super::{
 use crate::engine::{Container, Health, ProcessState};
 use crate::lease::ExclusivePermits;
 
-/// The observation of a replica, without its history; `None` when the store should have none.
+/// Returns a replica's observation without its history, or `None` if the cluster state should have none.
 pub fn observe(world: &World<'_>, id: &ReplicaId) -> Option<ReplicaObserved> {
     let committed = world.records.committed.get(id).copied();
     let Some(wanted) = world.records.wanted.get(id) else { return unwanted(world, id, committed) };
@@ -36,7 +36,7 @@ pub fn observe(world: &World<'_>, id: &ReplicaId) -> Option<ReplicaObserved> {
     if let Some(current) = split.current.filter(|current| !current.files.kept.is_empty()) {
         status.details.insert(jaco_types::KEPT_FILES_DETAIL.to_owned(), current.files.kept.join(", "));
     }
-    // One that has ended does no harm, so a change must not wait for ever because the engine cannot remove it.
+    // An exited container is harmless, so a rollout must not wait forever if Docker cannot remove it.
     let is_awaited = |old: &&&Container| old.is_up() || memory.problem.is_none();
     let is_replaced =
         matches!(status.state, ReplicaState::Running | ReplicaState::Completed) && split.current.is_some();
@@ -92,7 +92,8 @@ fn mishaps(world: &World<'_>, memory: &Memory) -> Mishaps {
     if is_stored { memory.mishaps.clone() } else { Mishaps::default() }
 }
 
-/// The observation of a replica that is no longer desired: `stopped` and without endpoints until its containers are gone, then none.
+/// Returns the observation of a replica that is no longer desired: `stopped` without endpoints until its containers are
+/// gone, then `None`.
 fn unwanted(world: &World<'_>, id: &ReplicaId, committed: Option<&ReplicaObserved>) -> Option<ReplicaObserved> {
     let committed = committed?;
     let has_containers = !split(world, id).outgoing.is_empty();
@@ -130,7 +131,8 @@ fn endpoints(wanted: &Wanted<'_>, container: &Container) -> Vec<Endpoint> {
     wanted.deployment.networks_of(wanted.service).into_iter().filter_map(endpoint).collect()
 }
 
-/// The endpoints that were reported for an outgoing container, if it still has them. The wanted spec may name other networks.
+/// Returns the endpoints that were reported for an outgoing container, if it still has them. The desired spec may list
+/// different networks.
 fn reported_endpoints(committed: Option<&ReplicaObserved>, container: &Container) -> Option<Vec<Endpoint>> {
     let observed = committed?;
     let reported = [Some(&observed.endpoints), observed.outgoing.as_ref().map(|outgoing| &outgoing.endpoints)];
@@ -171,7 +173,7 @@ fn status(
         Some(FinalState::Failed) => return given_up(memory),
         None => {}
     }
-    // The leader starts the job's next run after this report, so a start that is under way must be over.
+    // The leader starts the job's next run after this report, so any start in progress must have finished.
     let may_run = world.facts.busy.contains(&wanted.desired.id)
         || current.is_some_and(|current| current.is_up() || current.state == ProcessState::Changing);
     if wanted.desired.role == ReplicaRole::EndedRun && !may_run {
@@ -216,7 +218,8 @@ fn up(world: &World<'_>, memory: &Memory, current: &Container, on_its_way: Repli
     }
     if current.health == Some(Health::Starting) {
         let mut details = BTreeMap::from([(AWAITS_HEALTH_DETAIL.to_owned(), "true".to_owned())]);
-        // The output of the engine's check may differ each time, and each change is a write to the store.
+        // The output of a Docker health check may differ each time, and each change would be a write to the cluster
+        // state.
         if current.last_health_at_ms.is_none() && !current.health_output.is_empty() {
             details.insert("health_output".to_owned(), current.health_output.clone());
         }
@@ -239,7 +242,7 @@ fn up(world: &World<'_>, memory: &Memory, current: &Container, on_its_way: Repli
     Status::plain(ReplicaState::Running)
 }
 
-/// The status of an exclusive replica on a node without a guard, which never starts it.
+/// Returns the status of an exclusive replica on a node that has no guard and therefore never starts it.
 fn unguarded(permits: &ExclusivePermits) -> Status {
     let reason = permits.unguarded.as_deref().unwrap_or_default();
     Status::because(ReplicaState::Pending, format!("its node has no guard for exclusive containers: {reason}"))

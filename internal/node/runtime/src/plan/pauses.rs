@@ -1,16 +1,16 @@
-//! Computes the waits after failures. Pure.
+//! Computes the exponential backoff after failures. Pure.
 
-/// Longest wait before a pull, a creation or another step is tried again, milliseconds.
+/// The maximum delay before a pull, creation or other step is retried, in milliseconds.
 const MAX_BACKOFF_MS: u64 = 60_000;
-/// Longest wait before a container that failed is started again, milliseconds.
+/// The maximum delay before a failed container is restarted, in milliseconds.
 const MAX_PAUSE_MS: u64 = 300_000;
 
-/// The wait after this many failed steps in a row, milliseconds: 1, 2, 4 … 60 s.
+/// Returns the delay in milliseconds after this many consecutive failed steps: 1, 2, 4 … 60 s.
 pub fn backoff(failures: u32) -> u64 {
     doubled(failures, MAX_BACKOFF_MS)
 }
 
-/// The wait after this many failures of a container in a row, milliseconds: 1, 2, 4 … 300 s.
+/// Returns the delay in milliseconds after this many consecutive container failures: 1, 2, 4 … 300 s.
 pub fn restart_pause(failures: u32) -> u64 {
     doubled(failures, MAX_PAUSE_MS)
 }

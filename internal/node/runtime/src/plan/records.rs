@@ -1,4 +1,4 @@
-//! Reads from the store which replicas this node should have, and what it has reported. Pure.
+//! Reads from the cluster state which replicas this node should run, and what it has reported. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -9,28 +9,28 @@ use jaco_types::{
     ReplicaState, ServiceName, ServiceSpec,
 };
 
-/// A replica that is to run here, with its spec.
+/// A replica that should run on this node, with its spec.
 #[derive(Debug, Clone, Copy)]
 pub struct Wanted<'a> {
     /// The desired record.
     pub desired: &'a ReplicaDesired,
-    /// Log index of that record.
+    /// The Raft log index of that record.
     pub raft_index: u64,
-    /// Its deployment at its revision.
+    /// The deployment spec at the replica's revision.
     pub deployment: &'a Arc<DeploymentSpec>,
-    /// Its service there.
+    /// The replica's service in that spec.
     pub service: &'a ServiceSpec,
-    /// Whether it may bind only the paths that this node allows to every deployment.
+    /// Whether the replica may only bind mount paths in this node's `allowed_binds`.
     pub limited_binds: bool,
 }
 
 impl Wanted<'_> {
-    /// Whether something depends on its result: it is the run of a job, or another service waits for its end.
+    /// Whether something depends on the replica's result: it is a job run, or another service waits for it to complete.
     pub fn is_task(&self) -> bool {
         self.desired.is_run() || self.deployment.awaits_end_of(&self.desired.service)
     }
 
-    /// Whether its container mounts the volume with this name in the engine.
+    /// Whether the replica's container mounts the volume with this Docker name.
     fn mounts_volume(&self, volume: &str) -> bool {
         let name = |key| {
             jaco_types::Placeholder::fill(&self.deployment.engine_volume(key), |placeholder| {
@@ -48,10 +48,10 @@ pub struct Records<'a> {
     pub view: &'a View,
     /// This node.
     pub node: NodeId,
-    /// Replicas that are to run here.
+    /// The replicas that should run on this node.
     pub wanted: BTreeMap<ReplicaId, Wanted<'a>>,
-    /// Replicas that stay as they are: those whose spec is missing in the store, one-off containers, and the global replicas that a
-    /// returning node expects.
+    /// Replicas to leave untouched: those whose spec is missing from the cluster state, one-off containers, and the
+    /// global replicas that a recovering node expects.
     pub blocked: BTreeSet<ReplicaId>,
     /// The deployments of all these replicas.
     pub deployments: BTreeSet<DeploymentName>,
@@ -85,7 +85,7 @@ impl<'a> Records<'a> {
         records
     }
 
-    /// The replicas whose containers mount the volume, the anonymous volume or the file with this name.
+    /// Returns the replicas whose containers mount the named volume, anonymous volume or file with this name.
     pub fn mounting(&self, volume: &str) -> Vec<Wanted<'a>> {
         let copy = self.view.copy_on(volume, self.node).filter(|copy| !copy.writers.is_empty());
         let mounts_it = |wanted: &Wanted<'_>| {
@@ -94,19 +94,19 @@ impl<'a> Records<'a> {
         self.wanted.values().copied().filter(mounts_it).collect()
     }
 
-    /// Whether the replica is to run here.
+    /// Whether the replica should run on this node.
     pub fn is_desired(&self, id: &ReplicaId) -> bool {
         self.wanted.contains_key(id) || self.blocked.contains(id)
     }
 
-    /// The dependencies of a replica that have no running replica on any node.
+    /// Returns the dependencies of a replica that have no running replica on any node.
     pub fn missing_dependencies(&self, wanted: &Wanted<'_>) -> BTreeSet<ServiceName> {
         let mut missing: BTreeSet<ServiceName> = wanted.service.depends_on.keys().cloned().collect();
         if !missing.is_empty() {
             let runs =
                 |observed: &&ReplicaObserved| matches!(observed.state, ReplicaState::Running | ReplicaState::Completed);
             let is_of_deployment = |observed: &&ReplicaObserved| observed.deployment == wanted.desired.deployment;
-            // The id of a replica begins with the name of its deployment.
+            // A replica ID starts with the name of its deployment.
             let candidates = self.view.list_prefix::<ReplicaObserved>(wanted.desired.deployment.as_str());
             for running in candidates.filter(runs).filter(is_of_deployment) {
                 missing.remove(&running.service);
@@ -116,7 +116,7 @@ impl<'a> Records<'a> {
     }
 }
 
-/// A desired replica with its spec; `None` when the spec is missing in the store.
+/// Returns a desired replica with its spec, or `None` if the spec is missing from the cluster state.
 fn wanted<'a>(view: &'a View, desired: &'a ReplicaDesired) -> Option<Wanted<'a>> {
     let revision = DeploymentRevision::key_of(&desired.deployment, desired.revision);
     let revision = view.get::<DeploymentRevision>(&revision)?;

@@ -1,21 +1,22 @@
-//! Orders the stops when the machine shuts down. Pure.
+//! Determines the order in which containers stop when the host shuts down. Pure.
 //!
-//! A container is stopped after those on this node that depend on it, so that they can hand over their last work.
+//! A container is stopped after its dependents on this node, so that they can flush their remaining work to it.
 
 use jaco_types::ReplicaId;
 
 use super::World;
 use crate::engine::Container;
 
-/// Longest wait for dependents. A provider may cut the power soon, and a database must have been stopped by then.
+/// The timeout for waiting on dependents. A hosting provider may cut the power soon, and a database must have stopped
+/// by then.
 const ORDER_LIMIT_MS: u64 = 30_000;
 
-/// A container of the replica that is up.
+/// Returns a running container of the replica.
 pub(super) fn to_stop<'a>(world: &World<'a>, id: &ReplicaId) -> Option<&'a Container> {
     world.by_replica.get(id)?.iter().copied().find(|container| container.is_up())
 }
 
-/// The monotonic time until which the replica waits for its dependents; `None` when it may be stopped.
+/// Returns the monotonic time until which the replica waits for its dependents, or `None` if it may be stopped.
 pub(super) fn waits_until(world: &World<'_>, id: &ReplicaId, since_ms: u64) -> Option<u64> {
     let own = world.records.wanted.get(id)?.desired;
     let is_needed = world.records.wanted.iter().any(|(other, wanted)| {

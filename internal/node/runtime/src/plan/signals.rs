@@ -1,6 +1,6 @@
-//! Remembers which containers the engine has told to end. Pure.
+//! Tracks which containers Docker has signaled to stop. Pure.
 //!
-//! Many programs exit with 0 on SIGTERM, so the exit code does not tell whether a job has done its work.
+//! Many processes exit with code 0 on SIGTERM, so the exit code alone does not show whether a job finished its work.
 
 use std::collections::BTreeMap;
 
@@ -8,14 +8,14 @@ use rustix::process::Signal;
 
 use crate::engine::{Container, ContainerEvent};
 
-/// Signals by which users ask a program to reload or to report its progress.
+/// Signals that conventionally ask a process to reload or report its progress.
 const HARMLESS: [Signal; 3] = [Signal::HUP, Signal::USR1, Signal::USR2];
 
-/// The last signals to the containers of this node, by engine id.
+/// The last signals sent to this node's containers, by container ID.
 #[derive(Debug, Clone, Default)]
 pub struct Signals(BTreeMap<String, LastSignals>);
 
-/// Times of the engine's clock.
+/// Timestamps on Docker's clock.
 #[derive(Debug, Clone, Copy, Default)]
 struct LastSignals {
     any_at_ms: Option<u64>,
@@ -23,7 +23,7 @@ struct LastSignals {
 }
 
 impl Signals {
-    /// Takes note of an event. Events may come twice, and in any order.
+    /// Records an event. Events may arrive twice, and in any order.
     pub fn note(&mut self, event: &ContainerEvent) {
         let Some(signal) = event.signal else { return };
         let last = self.0.entry(event.container.clone()).or_default();
@@ -33,12 +33,13 @@ impl Signals {
         }
     }
 
-    /// Forgets the containers that are gone.
+    /// Drops the entries of containers that no longer exist.
     pub fn retain(&mut self, exists: impl Fn(&str) -> bool) {
         self.0.retain(|container, _| exists(container));
     }
 
-    /// Whether the last run of a container was told to end. With a `stop_signal` of its own, any signal may have been that one.
+    /// Whether a container's last run was signaled to stop. With a custom `stop_signal`, any signal may have been that
+    /// one.
     pub(super) fn has_cut_off(&self, container: &Container, has_own_stop_signal: bool) -> bool {
         let last = self.0.get(&container.id).copied().unwrap_or_default();
         let at_ms = if has_own_stop_signal { last.any_at_ms } else { last.harmful_at_ms };

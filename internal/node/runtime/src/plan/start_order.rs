@@ -1,23 +1,24 @@
-//! Keeps the order of `depends_on` when containers start again after a reboot or a restart of the engine. Pure.
+//! Enforces `depends_on` order when containers restart after a reboot or a Docker restart. Pure.
 //!
-//! The leader orders only the first start, and after a reboot there may be no leader. Every wait has a limit, because a service that ran
-//! before must come back even if its dependency does not.
+//! The leader only orders the first start, and after a reboot there may be no leader. Every wait has a timeout, because
+//! a service that ran before must come back even if its dependency does not.
 
 use jaco_types::{DependencyCondition, NodeStatus, ReplicaDesired, ReplicaObserved, ServiceName};
 
 use super::{FinalState, Memory, Wanted, World, is_serving, split};
 use crate::engine::{Container, Health};
 
-/// Longest wait for any dependency.
+/// The timeout for waiting on any dependency.
 const LIMIT_MS: u64 = 120_000;
-/// Longest wait for a leader, without which nothing is known about other nodes.
+/// The timeout for waiting on a leader, without which nothing is known about other nodes.
 const LEADER_LIMIT_MS: u64 = 20_000;
-/// After a power cut of all nodes the store still shows containers as running. Within this time their nodes report, or count as silent.
+/// After a power failure on all nodes, the cluster state still shows containers as running. Within this time, their
+/// nodes either report or count as unresponsive.
 const STALE_REPORTS_MS: u64 = 6_000;
-/// How often a waiting replica checks these limits.
+/// How often a waiting replica checks these timeouts.
 pub(super) const CHECK_MS: u64 = 500;
 
-/// The dependencies that an interrupted replica still waits for.
+/// Returns the dependencies that an interrupted replica is still waiting for.
 pub(super) fn awaited(world: &World<'_>, wanted: &Wanted<'_>, memory: &Memory) -> Vec<ServiceName> {
     let now = world.facts.now.mono_ms;
     let Some(interruption) = memory.interruption.filter(|found| now < found.found_at + LIMIT_MS) else {
@@ -36,7 +37,7 @@ pub(super) fn awaited(world: &World<'_>, wanted: &Wanted<'_>, memory: &Memory) -
                 })
         }
     };
-    // Work that was completed before the first start is not done again.
+    // Dependencies that completed before the first start do not run again.
     let dependencies = wanted
         .service
         .depends_on

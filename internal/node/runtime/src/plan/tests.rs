@@ -19,7 +19,7 @@ use crate::testing::{self, Bench, NODE, TokioClock};
 
 const NETWORK: &str = "jaco_shop__default";
 
-/// One replica on a simulated engine: steps are carried out at once, observations committed after every pass.
+/// One replica on a simulated engine. Steps execute immediately, and observations are committed after every pass.
 struct Sim {
     now: Now,
     wanted: Option<(ReplicaDesired, ServiceSpec)>,
@@ -34,14 +34,14 @@ struct Sim {
     next: u64,
     log: Vec<String>,
     lease: Option<Lease>,
-    /// Epoch of the replica's exclusive slot, if this node has it.
+    /// The epoch of the replica's exclusive slot, if this node owns it.
     epoch: Option<u64>,
     guarded: bool,
-    /// Whether the service `db` of the deployment runs on another node.
+    /// Whether the deployment's `db` service runs on another node.
     db_runs: bool,
-    /// Anonymous volumes of the containers that are made.
+    /// The anonymous volumes of newly created containers.
     volumes: BTreeMap<String, String>,
-    /// Containers whose removal is under way.
+    /// Containers that are being removed.
     retiring: BTreeSet<String>,
     /// Volumes that are being copied.
     held_volumes: BTreeSet<String>,
@@ -110,7 +110,7 @@ impl Sim {
         }
     }
 
-    /// The store's view with the records of this moment.
+    /// Returns a view of the cluster state with the current records.
     fn view(&self) -> View {
         let bench = Bench::new(TokioClock::start(), "c1", "10.244.0.0/16");
         if let Some((desired, service)) = &self.wanted {
@@ -154,8 +154,8 @@ impl Sim {
         work(&World::new(&Records::read(&view, NODE), facts, &mut self.memory))
     }
 
-    /// Makes a plan, commits the observation and carries out the step. Returns the monotonic time of the next pass, `None` when nothing is
-    /// left to do.
+    /// Plans, commits the observation and executes the step. Returns the monotonic time of the next pass, or `None` if
+    /// nothing is left to do.
     fn pass(&mut self) -> Option<u64> {
         let (plan, observed) = self.with_world(|world| (plan(world), observe(world, &id())));
         self.committed = observed;

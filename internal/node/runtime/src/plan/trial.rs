@@ -1,4 +1,4 @@
-//! Judges the trial of a replica's new container during a rollout. Pure.
+//! Evaluates the health verification of a replica's new container during a rollout. Pure.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -10,23 +10,23 @@ use super::completion::milliseconds;
 use super::{FinalState, Memory, Run, SUSTAINED_MS, Wanted, World, is_serving};
 use crate::engine::Container;
 
-/// Least time from a container's start until its health check must pass.
+/// The minimum time that a container has after its start to pass its health check.
 const STEP_TIMEOUT: Duration = Duration::from_secs(60);
 /// Added to the time that a slower health check needs.
 const TIMEOUT_MARGIN: Duration = Duration::from_secs(10);
-/// Time from the end of a container's `monitor` until the ports of its routes must accept connections.
+/// The time after `monitor` ends within which the ports of a container's routes must accept connections.
 const PORT_TIMEOUT_MS: u64 = 120_000;
-/// The engine's defaults for a health check.
+/// Docker's health check defaults.
 const DEFAULT_INTERVAL: Duration = Duration::from_secs(30);
 const DEFAULT_RETRIES: u32 = 3;
 
-/// A trial that has not passed.
+/// A health verification that has not passed yet.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct TrialProgress {
     pub(super) state: TrialState,
-    /// Milliseconds until time alone changes the state.
+    /// The milliseconds until the state changes even if nothing else happens.
     pub(super) changes_in_ms: Option<u64>,
-    /// Its time is over, and only a [`super::Step::Examine`] is missing.
+    /// Whether the monitoring period is over and only the final [`super::Step::Examine`] remains.
     pub(super) needs_examination: bool,
 }
 
@@ -36,7 +36,7 @@ impl TrialProgress {
     }
 }
 
-/// `None` when the replica has no trial, or has passed it.
+/// Returns the verification progress, or `None` if the replica needs no verification or has passed it.
 pub(super) fn judge(
     world: &World<'_>,
     wanted: &Wanted<'_>,
@@ -57,7 +57,7 @@ pub(super) fn judge(
     let Some(current) = current.filter(|current| current.is_up()) else {
         return Some(TrialProgress::new(state, None));
     };
-    // However long it has run, it may still fail.
+    // A service that must run to completion can still fail, however long it has been running.
     if wanted.deployment.awaits_end_of(&wanted.desired.service) {
         return Some(TrialProgress::new(state, None));
     }
@@ -82,7 +82,8 @@ pub(super) fn judge(
     })
 }
 
-/// Where the routes of its service reach a container. Empty with a health check, which tells more than a connection does.
+/// Returns the addresses at which the service's routes reach a container. Empty if it has a health check, which is more
+/// informative than a connection.
 pub(super) fn routed_ports(wanted: &Wanted<'_>, container: &Container) -> Vec<SocketAddr> {
     let first_network = wanted.deployment.networks_of(wanted.service).into_iter().next();
     let address = first_network.and_then(|network| *container.networks.get(&network.scope.engine_name())?);
@@ -101,7 +102,8 @@ fn step_timeout(service: &ServiceSpec) -> Option<Duration> {
     probe.map(|probe| probe.start_period()).max(health_timeout(service))
 }
 
-/// `None` for a health check of the image, whose times the spec does not have. The engine's own result ends that trial.
+/// Returns the timeout for the spec's health check. `None` for an image's health check, whose timing is not in the
+/// spec; Docker's own result then ends the verification.
 fn health_timeout(service: &ServiceSpec) -> Option<Duration> {
     let check = service
         .container

@@ -1,4 +1,4 @@
-//! Builds the input of a plan, and brings the memory of the replicas up to date. Pure.
+//! Builds the input of a plan, and updates the replicas' in-memory state. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,23 +9,23 @@ use super::{EndCause, Facts, Memory, OLD_SUFFIX, Records, RestartPolicy, Wanted,
 use crate::engine::{Container, Health, ProcessState};
 use crate::labels::{epoch_of, replica_of};
 
-/// Everything that a plan is made from.
+/// All inputs of a plan.
 #[derive(Debug)]
 pub struct World<'a> {
-    /// State of this node that is not in the store.
+    /// The state of this node that is not in the cluster state.
     pub facts: Facts<'a>,
-    /// The store's records for this node.
+    /// The cluster's records for this node.
     pub records: &'a Records<'a>,
-    /// The memory of each replica.
+    /// The in-memory state of each replica.
     pub memory: &'a mut BTreeMap<ReplicaId, Memory>,
     /// The containers, grouped by [`by_replica`].
     pub by_replica: BTreeMap<ReplicaId, Vec<&'a Container>>,
-    /// The replicas that the containers' labels name.
+    /// The replicas that have a container on this node, according to the container labels.
     pub present: BTreeSet<ReplicaId>,
 }
 
 impl<'a> World<'a> {
-    /// Builds the world, and brings the memory up to date with it.
+    /// Builds the inputs, and updates the in-memory state from them.
     pub fn new(records: &'a Records<'a>, facts: Facts<'a>, memory: &'a mut BTreeMap<ReplicaId, Memory>) -> Self {
         let mut world = World {
             facts,
@@ -38,12 +38,12 @@ impl<'a> World<'a> {
         world
     }
 
-    /// Whether the replica gets no step now: one is under way, or its spec is missing.
+    /// Whether the replica must be skipped, because a step is in progress or its spec is missing.
     pub fn is_held(&self, id: &ReplicaId) -> bool {
         self.facts.busy.contains(id) || self.records.blocked.contains(id)
     }
 
-    /// Whether the store or a container here names the replica.
+    /// Whether the cluster state or a local container refers to the replica.
     pub fn knows(&self, id: &ReplicaId) -> bool {
         let Records { wanted, committed, .. } = self.records;
         wanted.contains_key(id) || committed.contains_key(id) || self.present.contains(id)
@@ -67,7 +67,8 @@ impl<'a> World<'a> {
             memory.policy = RestartPolicy::of(wanted.service);
             memory.follow(wanted.desired);
             if let Some(current) = current {
-                // The guard may have stopped it before this loop does: an end without the right to run is no failure.
+                // The guard may have stopped the container before this loop does. An exit without permission to run is
+                // not a failure.
                 if !permits.allow(current, now) {
                     memory.halted.insert(current.id.clone());
                 }
@@ -75,8 +76,8 @@ impl<'a> World<'a> {
                     memory.note_hold(current);
                 }
                 memory.note(current, now, EndCause::of(wanted, current, &self.facts));
-                // A container that need not be restarted any more returns to routing. After its stop signal it is too late for that:
-                // the engine kills it at the end of its grace period.
+                // A container that no longer needs a restart returns to routing. That is too late once it has received
+                // its stop signal, because Docker kills it when its grace period ends.
                 let is_being_stopped = self.facts.busy.contains(id) && memory.halted.contains(&current.id);
                 if !needs_stop && !is_being_stopped {
                     memory.withdrawing.remove(&current.id);
@@ -89,7 +90,8 @@ impl<'a> World<'a> {
     }
 }
 
-/// The replica that a container belongs to: the one that its label names, or the old copy of that one when only that copy is wanted here.
+/// Returns the replica that a container belongs to: the one in its label, or that replica's old copy if only the old
+/// copy is desired on this node.
 pub fn owner_of(wanted: &BTreeMap<ReplicaId, Wanted<'_>>, container: &Container) -> Option<ReplicaId> {
     let id = replica_of(container)?;
     if wanted.contains_key(&id) {
@@ -115,9 +117,9 @@ pub fn by_replica<'a>(
 /// A replica's containers, divided into the one to keep and those to replace.
 #[derive(Debug)]
 pub(crate) struct Split<'a> {
-    /// The container that was made from the wanted spec.
+    /// The container that was created from the desired spec.
     pub(crate) current: Option<&'a Container>,
-    /// All other containers of the replica, the one most worth keeping first.
+    /// All other containers of the replica, ordered by how much they are worth keeping.
     pub(crate) outgoing: Vec<&'a Container>,
 }
 
@@ -128,7 +130,8 @@ pub(crate) fn split<'a>(world: &World<'a>, id: &ReplicaId) -> Split<'a> {
     };
     let (mut matching, mut outgoing): (Vec<_>, Vec<_>) =
         containers.partition(|container| matches_spec(world, wanted, container));
-    // Of several containers with the wanted spec, prefer one without the `.old` suffix, then one that is up, then the newest.
+    // Of several containers with the desired spec, prefer one without the `.old` suffix, then a running one, then the
+    // newest.
     matching.sort_by_key(|c| (c.name.ends_with(OLD_SUFFIX), !c.is_up(), std::cmp::Reverse(c.created_at_ms)));
     let current = if matching.is_empty() { None } else { Some(matching.remove(0)) };
     outgoing.extend(matching);
@@ -139,7 +142,7 @@ pub(crate) fn split<'a>(world: &World<'a>, id: &ReplicaId) -> Split<'a> {
 
 fn matches_spec(world: &World<'_>, wanted: &Wanted<'_>, container: &Container) -> bool {
     let hash: &SpecHash = &wanted.desired.spec_hash;
-    // A shared namespace is gone for good when the container that it belongs to is removed.
+    // A shared namespace is lost permanently when the container that owns it is removed.
     let has_its_namespaces = container.shares.iter().all(|sibling| world.facts.containers.contains_key(sibling));
     container.label(label::SPEC_HASH) == hash.as_str()
         && container.state != ProcessState::Dead
@@ -150,32 +153,34 @@ fn matches_spec(world: &World<'_>, wanted: &Wanted<'_>, container: &Container) -
         && (wanted.desired.is_old_copy() || !has_older_data(world, container))
 }
 
-/// Whether an operator has put another copy in the place of an anonymous volume or a file that the container mounts.
+/// Whether an operator has replaced an anonymous volume or file that the container mounts with another copy.
 fn has_older_data(world: &World<'_>, container: &Container) -> bool {
     container.unnamed_data().any(|volume| world.records.view.is_superseded(volume, world.records.node))
 }
 
-/// Whether the container was made in the epoch of the slot that this node has. Without a slot any epoch is accepted.
+/// Whether the container was created in the epoch of the slot that this node owns. Without a slot, any epoch is
+/// accepted.
 fn is_of_epoch(world: &World<'_>, wanted: &Wanted<'_>, container: &Container) -> bool {
     let held = if wanted.service.exclusive { world.facts.permits.epochs.get(&wanted.desired.id) } else { None };
     held.is_none_or(|held| epoch_of(container) == Some(held.to_string().as_str()))
 }
 
-/// Whether the container has all networks of its spec. Older engines create a container in one network only. If the daemon ends before it
-/// has connected the others, the container would start without them.
+/// Whether the container is connected to all networks of its spec. Older Docker versions create a container in only one
+/// network. If the daemon exits before it has connected the others, the container would start without them.
 fn is_connected(wanted: &Wanted<'_>, container: &Container) -> bool {
     let mut joined = wanted.deployment.networks_of(wanted.service).into_iter();
     joined.all(|network| container.networks.contains_key(&network.scope.engine_name()))
 }
 
-/// Whether a container that is up must be restarted: it is unhealthy, its volume is being copied, or the namespace that it shares has been replaced.
+/// Whether a running container must be restarted: it is unhealthy, its volume is being copied, or the namespace that it
+/// shares was replaced.
 pub(crate) fn must_restart(world: &World<'_>, container: &Container) -> bool {
     let unhealthy = container.health == Some(Health::Unhealthy) && container.state == ProcessState::Running;
     unhealthy || shares_stale(world, container) || world.facts.is_on_held_volume(container)
 }
 
-/// Whether a container whose namespace this one shares was started after it. That start made a new namespace, and this container still
-/// has the old one.
+/// Whether a container whose namespace this one shares was started after it. That start created a new namespace, and
+/// this container is still in the old one.
 fn shares_stale(world: &World<'_>, container: &Container) -> bool {
     container
         .shares

@@ -1,4 +1,4 @@
-//! Tries a check of a probe once.
+//! Runs one attempt of a probe check.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -11,13 +11,14 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-/// `HTTP/1.1 200`
+/// The length of `HTTP/1.1 200`.
 const STATUS_BYTES: usize = 12;
-/// The rest of an answer is read up to these limits: programs log an error when their client leaves early.
+/// The rest of a response is drained up to these limits, because servers log an error when a client disconnects early.
 const REST_BYTES: u64 = 256 * 1024;
 const REST_TIME: Duration = Duration::from_millis(200);
 
-/// Tries a check at a container's address. The error says why it has failed, and has nothing that the container wrote.
+/// Runs a check against a container's address. The error explains the failure, and contains nothing that the container
+/// sent.
 pub(crate) type Attempt = Arc<dyn Fn(IpAddr, Check) -> BoxFuture<'static, Result<(), String>> + Send + Sync>;
 
 pub(crate) fn over_network() -> Attempt {
@@ -43,7 +44,8 @@ async fn attempt(address: IpAddr, check: &Check) -> Result<(), String> {
     Err(format!("{what}port {}: {problem}", check.port))
 }
 
-/// `None` when a connection is enough; otherwise the connection and the status of its answer.
+/// Connects and sends the request. Returns `None` for a TCP check, and otherwise the connection and the response
+/// status.
 async fn ask(address: SocketAddr, check: &Check) -> io::Result<Option<(TcpStream, Option<u16>)>> {
     let mut stream = TcpStream::connect(address).await?;
     let Some(path) = &check.path else { return Ok(None) };

@@ -1,4 +1,5 @@
-//! Finds the volumes that docker compose has made on this node, and copies them into the cluster. Compose's own stay as they are.
+//! Finds the volumes that Docker Compose created on this node, and imports copies of them into the cluster. The
+//! originals are left unchanged.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -15,9 +16,9 @@ use crate::files::ledger::{Ledger, Phase};
 
 const VOLUME: &str = "com.docker.compose.volume";
 const SERVICE: &str = "com.docker.compose.service";
-/// Only containers have it. Links in it are not resolved.
+/// Only containers have this label. Symlinks in its path are not resolved.
 const FOLDER: &str = "com.docker.compose.project.working_dir";
-/// Counts from 1.
+/// Numbering starts at 1.
 const NUMBER: &str = "com.docker.compose.container-number";
 /// `True` on the containers of `docker compose run`.
 const ONE_OFF: &str = "com.docker.compose.oneoff";
@@ -25,38 +26,40 @@ const ONE_OFF: &str = "com.docker.compose.oneoff";
 /// A volume of a compose project.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ComposeVolume {
-    /// Its name in the engine.
+    /// The Docker volume name.
     pub name: String,
-    /// What it is to the project.
+    /// How the project uses the volume.
     pub used_as: ComposeUse,
-    /// Whether a container runs on it, also one of another project.
+    /// Whether a running container mounts it, including containers of other projects.
     pub is_in_use: bool,
 }
 
-/// How a compose project knows a volume.
+/// How a compose project refers to a volume.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ComposeUse {
-    /// By this key.
+    /// As a named volume with this key.
     Named(String),
-    /// By a container that still exists.
+    /// As an anonymous volume of a container that still exists.
     Anonymous {
         /// The container's service.
         service: String,
-        /// Its number, from 0.
+        /// The container's replica index, starting at 0.
         number: u32,
-        /// The volume's path in it.
+        /// The volume's mount path.
         path: String,
     },
 }
 
-/// The daemon's sandbox hides some links, such as those in `/home`. And a stranger's folder may be on a mount that hangs.
+/// Whether a path resolves to this directory. This is best effort: the daemon's sandbox hides some symlinks, such as
+/// those in `/home`, and another user's directory may be on a mount that hangs.
 async fn leads_to(path: &str, folder: &str) -> bool {
     let real = tokio::time::timeout(Duration::from_millis(500), tokio::fs::canonicalize(path)).await;
     real.is_ok_and(|real| real.is_ok_and(|real| real == Path::new(folder)))
 }
 
 impl Runtime {
-    /// An image that compose has built has the project's label too, and so have the cluster's containers of that image.
+    /// Lists the Compose containers with this label. The cluster's own containers are excluded, because they inherit
+    /// the project label from an image that Compose built.
     async fn compose_containers(&self, key: &str, value: &str) -> Result<Vec<Container>, UserError> {
         let mut containers = Vec::new();
         for id in self.engine().list(key, value).await? {
@@ -66,12 +69,13 @@ impl Runtime {
         Ok(containers)
     }
 
-    /// The project for which compose has made a volume, if it has.
+    /// Returns the project for which Compose created a volume, if any.
     pub async fn compose_project_of(&self, volume: &str) -> Result<Option<String>, UserError> {
         Ok(self.engine().volume(volume).await?.and_then(|mut found| found.labels.remove(COMPOSE_PROJECT)))
     }
 
-    /// The projects that have a container which compose has made from the files in a folder, or through a link to that.
+    /// Returns the projects that have a container that Compose created from the files in this directory, directly or
+    /// through a symlink.
     pub async fn compose_projects_from(&self, folder: &str) -> Result<BTreeSet<String>, UserError> {
         let mut projects = BTreeSet::new();
         for noted in self.engine().label_values(FOLDER).await? {
@@ -83,7 +87,7 @@ impl Runtime {
         Ok(projects)
     }
 
-    /// The volumes that compose has made for this key of a compose file, each with its project.
+    /// Returns the volumes that Compose created for this volume key, each with its project.
     pub async fn compose_volumes_with_key(&self, key: &str) -> Result<BTreeMap<String, String>, UserError> {
         let mut volumes = self.engine().volumes(VOLUME, key).await?;
         volumes.retain(|volume| !volume.labels.contains_key(label::CLUSTER_ID));
@@ -91,7 +95,8 @@ impl Runtime {
         Ok(volumes.into_iter().filter_map(with_project).collect())
     }
 
-    /// For each tag the digest of the image that these projects run: that of a container, or else the one that `docker compose up` would take.
+    /// Returns, for each tag, the digest of the image that these projects run: a container's image, or else the one
+    /// that `docker compose up` would use.
     pub async fn compose_images(
         &self,
         projects: &[String],
@@ -114,7 +119,7 @@ impl Runtime {
         Ok(digests)
     }
 
-    /// The volumes of a compose project.
+    /// Lists the volumes of a compose project.
     pub async fn compose_volumes(&self, project: &str) -> Result<Vec<ComposeVolume>, UserError> {
         let mut containers = self.compose_containers(COMPOSE_PROJECT, project).await?;
         let mut uses = BTreeMap::new();
@@ -126,7 +131,7 @@ impl Runtime {
                 uses.insert(volume.name.clone(), ComposeUse::Named(key.clone()));
             }
         }
-        // A volume belongs to the container that lends it, and not to those that have it by `volumes_from`.
+        // A volume belongs to the container that declares it, not to those that mount it through `volumes_from`.
         containers.sort_by_key(|container| container.borrows_volumes);
         for container in containers.iter().filter(|container| container.label(ONE_OFF) != "True") {
             let Some(number) = container.label(NUMBER).parse::<u32>().ok().and_then(|number| number.checked_sub(1))
@@ -147,7 +152,7 @@ impl Runtime {
         Ok(volumes)
     }
 
-    /// The last start of any container on a volume. Errors: `conflict` while one runs.
+    /// Returns the latest start time of any container that mounts a volume. Fails with `conflict` while one is running.
     async fn last_start(&self, volume: &str) -> Result<Option<u64>, UserError> {
         let containers = self.shared.runner.files.users_of(volume).await?;
         match containers.iter().find(|container| container.is_up()) {
@@ -158,7 +163,8 @@ impl Runtime {
         }
     }
 
-    /// Makes the volume `name` of a deployment as a copy of a project's volume, and records it. `owner` is given for an anonymous one.
+    /// Creates and records a deployment's volume `name` as a copy of a project's volume. `owner` is set for an
+    /// anonymous volume.
     ///
     /// An earlier copy is replaced only if no container has started on it.
     pub async fn copy_from_compose(

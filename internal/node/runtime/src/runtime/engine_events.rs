@@ -1,4 +1,4 @@
-//! Follows the engine's events, notices when the engine goes away, and connects again.
+//! Streams Docker events, detects when Docker becomes unavailable, and reconnects.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,37 +12,37 @@ use tokio::time::{Instant, timeout};
 use super::Shared;
 use crate::engine::{ContainerEvent, EnginePast, EngineVersion};
 
-/// Pauses between attempts to reach an engine that is away.
+/// The backoff between attempts to reconnect to Docker.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(10));
 
-/// An event stream that has lasted this long without an event was in order: an idle node has no events for days.
+/// An event stream that lasts this long counts as healthy even without events, because an idle node has none for days.
 const STEADY: Duration = Duration::from_secs(60);
 
-/// The engine gets a ping after this long without an event, as a frozen one keeps its event stream open.
+/// Docker is pinged after this long without an event, because a hung daemon keeps its event stream open.
 const PING_INTERVAL: Duration = Duration::from_secs(5);
 
-/// A change of the engine or of one of its containers.
+/// A change in Docker's availability or in one of its containers.
 #[derive(Debug)]
 pub(super) enum EngineUpdate {
-    /// The engine answers, and its events are followed from now on. Earlier changes are only found by a full listing.
+    /// Docker responds, and its events are streamed from this point. Only a full listing finds earlier changes.
     Up(EngineVersion, EnginePast),
-    /// Something happened to one of our containers.
+    /// An event of one of this cluster's containers.
     Event(ContainerEvent),
-    /// The engine does not answer, with the reason.
+    /// Docker does not respond, for this reason.
     Down(String),
 }
 
-/// Follows the engine until the receiver of the updates is dropped.
+/// Watches Docker until the receiver of the updates is dropped.
 pub(super) async fn follow(shared: Arc<Shared>, cluster_id: String, updates: mpsc::Sender<EngineUpdate>) {
     let mut failures = 0_u32;
     loop {
         let engine = &shared.runner.engine;
         let reason = match engine.version().await {
             Ok(version) => {
-                // From a second earlier, so that no event is lost between the connection and the full listing.
+                // Start one second early, so that no event is lost between connecting and the full listing.
                 let since = (shared.clock.now_ms() / 1000).saturating_sub(1);
                 let mut events = engine.events(label::CLUSTER_ID, &cluster_id, since);
-                // An engine that cannot tell its past must still get its containers run.
+                // Containers must run even if Docker cannot return its event history.
                 let past = engine.past(label::CLUSTER_ID, &cluster_id).await;
                 let past = past.inspect_err(|error| tracing::debug!(%error, "the engine's past is not known"));
                 if updates.send(EngineUpdate::Up(version, past.unwrap_or_default())).await.is_err() {
@@ -69,8 +69,9 @@ pub(super) async fn follow(shared: Arc<Shared>, cluster_id: String, updates: mps
                 if followed_since.elapsed() >= STEADY {
                     failures = 0;
                 }
-                // One broken event stream is no outage if the engine still answers: the next attempt connects again, and a full listing
-                // follows. If the stream breaks again soon, before an event has arrived, the engine counts as away.
+                // A single broken event stream is not an outage if Docker still responds: the next attempt reconnects,
+                // and a full listing follows. If the stream breaks again soon, before any event has arrived, Docker
+                // counts as unavailable.
                 match ping {
                     Ok(()) if failures == 0 => None,
                     Ok(()) => Some(reason),

@@ -9,15 +9,15 @@ use super::Runtime;
 use super::hang_up::HangUp;
 use crate::engine::{Engine, EngineError, ExecCommand, ExecInput, OutputStream, TerminalSize};
 
-/// A command that runs in a container.
+/// A command that is running in a container.
 pub struct Execution {
-    /// Its standard input.
+    /// The command's standard input.
     pub input: ExecInput,
-    /// Its output, until it ends.
+    /// The command's output, until EOF.
     pub output: BoxStream<'static, Result<(OutputStream, Bytes), EngineError>>,
-    /// Resizes its terminal, and waits for its end.
+    /// Resizes the terminal and waits for the command to exit.
     pub handle: ExecHandle,
-    /// Ends the command when dropped.
+    /// Sends SIGHUP to the command when dropped.
     pub hang_up: HangUp,
 }
 
@@ -29,20 +29,21 @@ pub struct ExecHandle {
 }
 
 impl ExecHandle {
-    /// Changes the size of its terminal.
+    /// Resizes the command's terminal.
     pub async fn resize(&self, size: TerminalSize) -> Result<(), EngineError> {
         self.engine.resize_exec(&self.id, size).await
     }
 
-    /// Waits until the command ends.
+    /// Waits for the command to exit, and returns its exit code.
     pub async fn exit_code(&self) -> Result<i64, EngineError> {
         self.engine.exec_exit_code(&self.id).await
     }
 }
 
 impl Runtime {
-    /// Starts a command in a container of this cluster, given by its engine id; any other container is not found. The command gets SIGHUP
-    /// when the [`Execution`] is dropped. That needs its process, so a start that hangs is an [`EngineError::Timeout`].
+    /// Starts a command in one of this cluster's containers, by container ID. Any other container is reported as not
+    /// found. The command receives SIGHUP when the [`Execution`] is dropped. That requires its PID, so a start that
+    /// hangs fails with [`EngineError::Timeout`].
     pub async fn exec(&self, container: &str, command: ExecCommand) -> Result<Execution, EngineError> {
         if !self.shared.is_of_cluster(container).await? {
             let message = format!("this node has no container {container} of this cluster");
@@ -56,14 +57,14 @@ impl Runtime {
             match handle.resize(size).await {
                 Ok(()) => {}
                 Err(hung @ EngineError::Timeout { .. }) => return Err(hung),
-                // Not an error: the command may have ended by now, and it also works with another size.
+                // Not an error: the command may already have exited, and it also works with a different size.
                 Err(error) => tracing::debug!(%error, "the terminal of a command keeps its first size"),
             }
         }
         let process = match handle.engine.exec_process(&handle.id).await {
             Ok(process) => process,
             Err(hung @ EngineError::Timeout { .. }) => return Err(hung),
-            // The container may have gone by now. The command's output and exit code then say so.
+            // The container may have been removed in the meantime. The command's output and exit code then show that.
             Err(error) => {
                 tracing::debug!(%error, "the process of a command is not known");
                 None

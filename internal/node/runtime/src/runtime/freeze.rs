@@ -1,10 +1,10 @@
-//! Stages copies of volumes, and freezes the containers on them for the last changes (docs/adr/0028).
+//! Creates staging copies of volumes, and freezes their containers while the last changes are copied (docs/adr/0028).
 //!
 //! Invariants:
-//! - a frozen container stays in routing, is not probed, and counts no failure;
-//! - while the volumes are settled, no container starts or stops on them;
-//! - a file names the containers of a freeze while they may be paused, so that the next daemon can thaw them;
-//! - a freeze counts only if the freezer confirms that it has lasted until the work was done.
+//! - A frozen container stays in routing, is not probed, and does not count as failed.
+//! - While the volumes are settled, no container that mounts them starts or stops.
+//! - A file lists the containers of a freeze while they may be paused, so that a restarted daemon can unpause them.
+//! - A freeze is valid only if the freezer confirms that it lasted until the work was done.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -27,18 +27,19 @@ use crate::files::helper::Pieces;
 use crate::files::ledger::make_private;
 use crate::files::staged::Staged;
 
-/// A freezer that has not ended this long after its limit counts as lost.
+/// A freezer that has not finished this long after the freeze limit is considered lost.
 const FREEZER_PATIENCE: Duration = Duration::from_secs(10);
-/// How long the daemon tries to end a freeze that the freezer has not ended, and how often.
+/// How long and how often the daemon tries to unpause containers that the freezer left paused.
 const ENGINE_PATIENCE: Duration = Duration::from_secs(60);
 const ENGINE_POLL: Duration = Duration::from_millis(200);
 
-/// The containers that a backup has frozen, each with the sequence of the first inspection after its thaw. The result of an earlier
-/// inspection may still be on its way then.
+/// The containers that a backup has frozen, each with the sequence number of the first inspection after it was
+/// unpaused. The result of an earlier inspection may still be in flight at that point.
 #[derive(Default)]
 pub(crate) struct FrozenContainers {
     thawed_at: Mutex<BTreeMap<String, u64>>,
-    /// Held during a freeze. Two backups may share a container, and the first to end would thaw it under the other.
+    /// Held during a freeze. Two backups may share a container, and the first to finish would unpause it while the
+    /// other is still copying.
     turn: tokio::sync::Mutex<()>,
 }
 
@@ -47,7 +48,7 @@ impl FrozenContainers {
         self.thawed_at.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Whether a pause that the inspection with this sequence has found is that of a backup.
+    /// Whether a paused state that the inspection with this sequence number found was caused by a backup.
     pub(super) fn has(&self, container: &str, sequence: u64) -> bool {
         self.lock().get(container).is_some_and(|thawed| sequence < *thawed)
     }
@@ -57,14 +58,14 @@ impl FrozenContainers {
     }
 }
 
-/// A volume with its staged copy. One command at a time has it.
+/// A volume with its staging copy. Only one command can use it at a time.
 pub struct StagedVolume {
     shared: Arc<Shared>,
     staged: Staged,
     _volume: Option<OpenVolume>,
 }
 
-/// Volumes on which no job runs, and no container starts or stops until this is dropped.
+/// A guard for volumes on which no job is running, and on which no container starts or stops until it is dropped.
 pub struct Settled {
     shared: Arc<Shared>,
     containers: Vec<String>,
@@ -72,27 +73,27 @@ pub struct Settled {
 }
 
 impl Runtime {
-    /// Opens a volume, and begins a copy of it.
+    /// Opens a volume and starts a staging copy of it.
     pub async fn stage_volume(&self, name: &str) -> Result<StagedVolume, UserError> {
         let mut volume = self.open_volume(name).await?;
         let staged = volume.begin_staged().await?;
         Ok(StagedVolume { shared: Arc::clone(&self.shared), staged, _volume: Some(volume) })
     }
 
-    /// Makes an empty volume that is thrown away like a staged copy. One with the same key is waited for.
+    /// Creates an empty volume that is discarded like a staging copy. Waits while one with the same key is in use.
     pub async fn scratch_volume(&self, key: &str) -> Result<StagedVolume, UserError> {
         self.remove_cached_copies().await;
         let staged = self.shared.runner.files.begin_staged(key, None).await?;
         Ok(StagedVolume { shared: Arc::clone(&self.shared), staged, _volume: None })
     }
 
-    /// Deletes the staged copies that wait for the next backup. Returns whether there was one.
+    /// Deletes the staging copies that are cached for the next backup. Returns whether there were any.
     pub async fn remove_cached_copies(&self) -> bool {
         self.shared.runner.files.remove_cached().await
     }
 
-    /// Waits for the jobs, migrations and one-off containers on these open volumes, and for the steps that are under way. `report` is told
-    /// what it waits for.
+    /// Waits for the jobs, migrations and one-off containers on these open volumes, and for any steps in progress.
+    /// `report` receives progress messages.
     pub async fn settle(&self, names: &[String], report: impl Fn(&str)) -> Result<Settled, UserError> {
         let (_intervention, containers) = self.hold_by(Way::Freeze, names, report).await?;
         Ok(Settled { shared: Arc::clone(&self.shared), containers, _intervention })
@@ -100,27 +101,27 @@ impl Runtime {
 }
 
 impl StagedVolume {
-    /// The name of the copy in the engine.
+    /// Returns the Docker volume name of the copy.
     pub fn name(&self) -> String {
         self.staged.name()
     }
 
-    /// The room that the volume takes, and that the disk of its copy has left.
+    /// Returns the volume's disk usage, and the free space on the copy's disk.
     pub async fn measure(&mut self) -> Result<Room, UserError> {
         self.staged.measure().await
     }
 
-    /// Writes the changes since the last call into the copy; at first everything.
+    /// Copies the changes since the last call. The first call copies everything.
     pub async fn refresh(&mut self, round: Round) -> Result<(), UserError> {
         self.staged.refresh(round).await
     }
 
-    /// The copy as a tar archive.
+    /// Streams the copy as a tar archive.
     pub async fn pack(&mut self) -> Result<Pieces<'_>, UserError> {
         self.staged.pack().await
     }
 
-    /// Leaves the copy for the next backup if there is ample room, and else deletes it.
+    /// Caches the copy for the next backup if there is plenty of disk space, and deletes it otherwise.
     pub async fn cache(self) -> Result<(), UserError> {
         self.staged.cache(&self.shared.runner.files, self.shared.clock.monotonic()).await
     }
@@ -132,7 +133,7 @@ impl StagedVolume {
 }
 
 impl Settled {
-    /// Does the work while the containers are frozen. It is given up at the limit.
+    /// Runs the work while the containers are frozen, and aborts it when `limit` is reached.
     pub async fn freeze_for(
         self,
         limit: Duration,
@@ -146,7 +147,7 @@ impl Settled {
         let _turn = shared.frozen.turn.lock().await;
         shared.thaw_listed().await?;
         let mut freezer = shared.runner.files.start_freezer().await?;
-        // A container that a user has paused stays so, and shows as that.
+        // A container that a user paused stays paused, and is reported as such.
         let mut running = Vec::new();
         for container in &self.containers {
             if engine.inspect(container).await?.is_some_and(|found| found.state == ProcessState::Running) {
@@ -159,7 +160,7 @@ impl Settled {
         let ended = timeout(limit + FREEZER_PATIENCE, work_while_frozen(&mut freezer, work)).await.ok().flatten();
         drop(freezer);
         if timeout(ENGINE_PATIENCE, join_all(frozen.containers.iter().map(|id| see_thawed(engine, id)))).await.is_ok() {
-            // Otherwise the next pass over the files does it.
+            // If this fails, the next file maintenance pass retries it.
             drop(shared.thaw_listed().await);
         }
         ended.unwrap_or(Err(Failure::FreezerLost)).map_err(|failure| failure.into_error(limit))
@@ -167,25 +168,26 @@ impl Settled {
 }
 
 impl Shared {
-    /// `None` for a runtime without a directory.
+    /// Returns the path of the list of frozen containers, or `None` if the runtime has no directory.
     fn frozen_list(&self) -> Option<PathBuf> {
         Some(self.runner.files.options.layout.files.join("frozen")).filter(|path| path.is_absolute())
     }
 
-    /// The file needs no sync, as no pause survives a power cut.
+    /// Writes the list. No fsync is needed, because no pause survives a power failure.
     fn list_frozen(&self, containers: &[String]) -> std::io::Result<()> {
         let Some(path) = self.frozen_list() else { return Ok(()) };
         make_private(&self.runner.files.options.layout.files)?;
         std::fs::write(path, containers.join("\n"))
     }
 
-    /// Ends a freeze that has outlived both its daemon and its freezer, or their patience with the engine.
+    /// Ends a freeze that neither its daemon nor its freezer ended, because they exited or Docker did not respond in
+    /// time.
     pub(super) async fn end_left_freeze(&self) -> Result<(), UserError> {
         let Ok(_turn) = self.frozen.turn.try_lock() else { return Ok(()) };
         self.thaw_listed().await
     }
 
-    /// The caller holds the turn.
+    /// Unpauses the listed containers. The caller must hold the freeze lock.
     async fn thaw_listed(&self) -> Result<(), UserError> {
         let Some(path) = self.frozen_list().filter(|path| path.exists()) else { return Ok(()) };
         let engine = &self.runner.engine;
@@ -223,7 +225,8 @@ impl Drop for Frozen<'_> {
     }
 }
 
-/// Returns when the engine shows that a container is not paused. The freezer may have died, or lost its socket to a restart of the engine.
+/// Unpauses a container until Docker reports that it is not paused. The freezer may have crashed, or lost its socket in
+/// a Docker restart.
 async fn see_thawed(engine: &dyn Engine, container: &str) {
     let mut attempts = tokio::time::interval(ENGINE_POLL);
     loop {
@@ -254,7 +257,8 @@ impl Failure {
     }
 }
 
-/// Returns `None` if the freezer is gone without its last line, and so may have left containers paused.
+/// Runs the work during the freeze. Returns `None` if the freezer exited without its final status, and so may have left
+/// containers paused.
 async fn work_while_frozen(
     freezer: &mut Freezer,
     work: impl Future<Output = Result<(), UserError>>,

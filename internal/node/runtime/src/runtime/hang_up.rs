@@ -1,12 +1,12 @@
-//! Ends a command when its caller has gone, as a terminal that is closed ends its programs.
+//! Sends SIGHUP to an exec command when its client disconnects, as closing a terminal does.
 //!
-//! The engine has no call for that. Without it each abandoned shell would run as long as its container.
+//! Docker has no call for this. Without it, every abandoned shell would run as long as its container.
 
 use rustix::process::{Pid, Signal, kill_process_group};
 
-/// Sends SIGHUP to a command when it is dropped before the command has ended.
+/// Sends SIGHUP to a command if it is dropped before the command has exited.
 pub struct HangUp {
-    /// `None` when the command has ended or its process is not known.
+    /// `None` if the command has exited or its PID is unknown.
     process: Option<Pid>,
     container: String,
 }
@@ -16,7 +16,7 @@ impl HangUp {
         HangUp { process: process.and_then(Pid::from_raw), container: container.to_owned() }
     }
 
-    /// To be called when the command has ended, so that no signal is sent.
+    /// Prevents the signal. Call this once the command has exited.
     pub fn cancel(mut self) {
         self.process = None;
     }
@@ -25,10 +25,12 @@ impl HangUp {
 impl Drop for HangUp {
     fn drop(&mut self) {
         let Some(process) = self.process.take() else { return };
-        // The id may belong to another process by now, or to another pid namespace. Only a process of the container gets the signal.
+        // The PID may have been reused, or belong to another PID namespace. Only signal a process in the container's
+        // cgroup.
         let groups = std::fs::read_to_string(format!("/proc/{}/cgroup", process.as_raw_pid())).unwrap_or_default();
         if !self.container.is_empty() && groups.contains(&self.container) {
-            // The engine makes each command the leader of a process group. The command may have ended by now, so an error is only logged.
+            // Docker makes each exec a process group leader. The command may already have exited, so an error is only
+            // logged.
             if let Err(error) = kill_process_group(process, Signal::HUP) {
                 tracing::debug!(%error, "a command goes on without its caller");
             }

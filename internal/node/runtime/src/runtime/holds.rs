@@ -1,4 +1,4 @@
-//! Keeps the containers off volumes while a command copies or replaces their content.
+//! Locks volumes against container writes while a command copies or replaces their content.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -10,12 +10,13 @@ use super::Runtime;
 use super::interventions::{Held, Hold, Intervention, Interventions, Way};
 use crate::error::VolumeError;
 
-/// Longest wait for a job on a volume to end. Nothing is stopped meanwhile, but a forgotten `jaco run` holds up the rest of a backup.
+/// The timeout for a job on a volume to finish. Nothing is stopped in the meantime, but a forgotten `jaco run` delays
+/// the rest of a backup.
 const JOB_LIMIT: Duration = Duration::from_hours(2);
-/// Longest wait for the containers on a volume to stop.
+/// The timeout for the containers on a volume to stop.
 const STOP_LIMIT: Duration = Duration::from_secs(300);
 
-/// The error for a hold that has got no further in time.
+/// Returns the error for a lock that timed out in this state.
 fn not_held(hold: &Hold) -> VolumeError {
     match hold {
         Hold::Awaiting(task) => VolumeError::TaskGoesOn { task: task.to_string(), limit: JOB_LIMIT },
@@ -25,11 +26,11 @@ fn not_held(hold: &Hold) -> VolumeError {
 }
 
 impl Runtime {
-    /// Stops the containers on these open volumes, and keeps them stopped until the result is dropped. Before it stops any, it waits for
-    /// the jobs, migrations and one-off containers on them. `report` is told what it is doing.
+    /// Stops the containers on these open volumes, and keeps them stopped until the result is dropped. First waits for
+    /// the jobs, migrations and one-off containers on them. `report` receives progress messages.
     pub async fn hold(&self, names: &[String], report: impl Fn(&str)) -> Result<Intervention, UserError> {
         let (intervention, _) = self.hold_by(Way::Stop, names, report).await?;
-        // A container may have changed a file just now. A move must learn of that before its commit.
+        // A container may have just modified a file, and a move must know that before it commits.
         let holdings = self.shared.holdings.borrow().clone().unwrap_or_default();
         for holding in &holdings {
             self.shared.runner.files.report_holding(holding).await?;
@@ -37,7 +38,8 @@ impl Runtime {
         Ok(intervention)
     }
 
-    /// Waits until the reconciler has taken a hold to its end. Also returns the containers that still run on the volumes.
+    /// Requests a lock and waits until the reconciler has granted it. Also returns the containers that are still
+    /// running on the volumes.
     pub(super) async fn hold_by(
         &self,
         way: Way,

@@ -1,6 +1,7 @@
-//! Lets an operator's command change what the reconciler does, for as long as the command lasts.
+//! Lets an operator's command override the reconciler for the duration of the command.
 //!
-//! This state is in memory only. So when the command or the daemon dies, held containers start again, and one-off containers are removed.
+//! This state is only in memory. If the command or the daemon dies, containers that a lock stopped are restarted, and
+//! one-off containers are removed.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,9 +15,9 @@ use crate::plan::{Records, owner_of};
 
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Interventions {
-    /// The volumes that commands want for themselves. The volumes of one command are held together.
+    /// The write locks that commands have requested. The volumes of one command are locked together.
     pub(super) holds: BTreeMap<BTreeSet<String>, Held>,
-    /// The containers of `jaco run`, which the reconciler leaves alone.
+    /// The containers of `jaco run`, which the reconciler ignores.
     pub(super) one_offs: BTreeSet<ReplicaId>,
 }
 
@@ -26,33 +27,34 @@ pub(super) struct Held {
     pub(super) state: Hold,
 }
 
-/// How the containers on the volumes are kept from writing.
+/// How the containers on the volumes are prevented from writing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Way {
     /// The reconciler stops them: `Stopping`, `Idle`.
     Stop,
-    /// The reconciler leaves them as they are, so that the command can freeze them: `Settling`, `Settled`.
+    /// The reconciler leaves them untouched, so that the command can freeze them: `Settling`, `Settled`.
     Freeze,
 }
 
-/// How far the reconciler has come with a hold.
+/// The reconciler's progress in granting a write lock.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Hold {
     /// The reconciler has not seen it yet.
     Requested,
-    /// Nothing is stopped before this job, migration or `jaco run` has ended. It would lose its work, or keep the others down.
+    /// Nothing is stopped until this job, migration or `jaco run` has finished. It would otherwise lose its work, or
+    /// prolong the downtime of the others.
     Awaiting(ReplicaId),
-    /// No container starts on the volumes, and those that run are being stopped.
+    /// No container starts on the volumes, and running ones are being stopped.
     Stopping,
     /// No container runs on the volumes.
     Idle,
-    /// The replicas on the volumes get no further step, but one may be under way.
+    /// No new step starts for the replicas on the volumes, but one may still be in progress.
     Settling,
     /// These containers run on the volumes, and no other starts.
     Settled(Vec<String>),
 }
 
-/// The containers of this node, and the replicas that have a step under way.
+/// This node's containers, and the replicas that have a step in progress.
 pub(super) struct Users<'a> {
     pub(super) records: &'a Records<'a>,
     pub(super) containers: &'a BTreeMap<String, Container>,
@@ -60,13 +62,13 @@ pub(super) struct Users<'a> {
 }
 
 impl Interventions {
-    /// The volumes on which no container may run.
+    /// Returns the volumes on which no container may run.
     pub(super) fn held_volumes(&self) -> BTreeSet<String> {
         let in_force = self.holds.iter().filter(|(_, held)| matches!(held.state, Hold::Stopping | Hold::Idle));
         in_force.flat_map(|(volumes, _)| volumes.iter().cloned()).collect()
     }
 
-    /// The replicas that must get no step, because their volumes are to be frozen.
+    /// Returns the replicas for which no step may start, because their volumes are about to be frozen.
     pub(super) fn settled_replicas(
         &self,
         records: &Records<'_>,
@@ -76,7 +78,7 @@ impl Interventions {
         in_force.flat_map(|(volumes, _)| replicas_on(volumes, records, containers)).collect()
     }
 
-    /// Takes each hold as far as it can go now. Returns whether one has changed.
+    /// Advances each lock as far as possible. Returns whether any changed.
     pub(super) fn advance_holds(&mut self, users: &Users<'_>) -> bool {
         let mut has_changed = false;
         for (volumes, Held { way, state: hold }) in &mut self.holds {
@@ -107,17 +109,18 @@ impl Interventions {
     }
 }
 
-/// Such a container is not waited for: it writes nothing, and the job of a branch must not hold up a backup or a restore of production.
+/// Whether the container belongs to a preview that only reads the volumes. A lock does not wait for it, because a
+/// branch's job must not delay a production backup or restore.
 fn is_preview_that_reads(container: &Container, volumes: &BTreeSet<String>, view: &View) -> bool {
     let Ok(deployment) = container.label(label::DEPLOYMENT).parse() else { return false };
-    // A job may still run from an earlier revision.
+    // A job from an earlier revision may still be running.
     let specs = view.of_deployment::<DeploymentRevision>(&deployment).map(|revision| &revision.spec);
     let of_preview = specs.filter(|spec| spec.preview.is_some()).flat_map(|spec| spec.volumes.values());
     let shared = of_preview.filter(|volume| volume.external);
     shared.flat_map(|volume| &volume.literal_name).any(|name| volumes.contains(name))
 }
 
-/// The replicas that have a container on the volumes, or are to get one.
+/// Returns the replicas that have, or are about to have, a container on the volumes.
 fn replicas_on(
     volumes: &BTreeSet<String>,
     records: &Records<'_>,
@@ -128,7 +131,7 @@ fn replicas_on(
     wanted.chain(mounting.filter_map(|container| owner_of(&records.wanted, container))).collect()
 }
 
-/// The next state of a freeze that no task holds up.
+/// Returns the next state of a freeze that is not waiting for a task.
 fn settle(volumes: &BTreeSet<String>, users: &Users<'_>) -> Hold {
     if !replicas_on(volumes, users.records, users.containers).is_disjoint(users.busy) {
         return Hold::Settling;

@@ -1,4 +1,4 @@
-//! Adds to a step of the plan what it needs: the spec, and the containers and volumes that it shares or takes over. Pure.
+//! Resolves the inputs of a plan step: the spec, and the containers and volumes that it shares or inherits. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -16,7 +16,7 @@ use crate::files::holding::Holding;
 use crate::labels::replica_of;
 use crate::plan::{OLD_SUFFIX, Step, Wanted, World, split};
 
-/// The step of a plan with copies of everything that it needs.
+/// Returns the step with a snapshot of all its inputs.
 pub(super) fn job(world: &World<'_>, cluster: &ClusterMeta, api: ApiVersion, id: ReplicaId, step: Step) -> Job {
     let target = world.records.wanted.get(&id).map(|wanted| Target {
         desired: wanted.desired.clone(),
@@ -70,14 +70,14 @@ fn left_by(world: &World<'_>, container: &str) -> Option<Holding> {
     Holding::at_removal(world.records.view, world.records.node, world.facts.containers.get(container)?)
 }
 
-/// The addresses of a container that is up.
+/// Returns the IP addresses of a container, if it is running.
 fn addresses(world: &World<'_>, container: &str) -> Vec<IpAddr> {
     let container = world.facts.containers.get(container).filter(|container| container.is_up());
     container.into_iter().flat_map(|container| container.networks.values().flatten().copied()).collect()
 }
 
-/// The anonymous volumes that the next container of a replica takes over, by their path in it. The records say which, and the previous
-/// container for those that have none yet.
+/// Returns the anonymous volumes that a replica's next container inherits, by mount path. They come from the records,
+/// and from the previous container for volumes that have no record yet.
 fn volumes_to_take_over(world: &World<'_>, wanted: &Wanted<'_>) -> BTreeMap<String, String> {
     let view = world.records.view;
     let node = world.records.node;
@@ -93,7 +93,8 @@ fn volumes_to_take_over(world: &World<'_>, wanted: &Wanted<'_>) -> BTreeMap<Stri
     volumes
 }
 
-/// Volumes that the previous container shared with another replica stay with that replica.
+/// Returns the previous container's anonymous volumes. Those that it shared with another replica stay with that
+/// replica.
 fn volumes_of_previous(world: &World<'_>, id: &ReplicaId) -> BTreeMap<String, String> {
     let Some(previous) = split(world, id).outgoing.into_iter().next() else { return BTreeMap::new() };
     let of_others = world.facts.containers.values().filter(|container| replica_of(container) != replica_of(previous));
@@ -102,10 +103,10 @@ fn volumes_of_previous(world: &World<'_>, id: &ReplicaId) -> BTreeMap<String, St
     own.map(|(target, volume)| (target.clone(), volume.clone())).collect()
 }
 
-/// The anonymous volumes that stay when the container `removed` is removed: those that have a record or get one, and those that other
-/// containers of the replica mount or remember.
+/// Returns the anonymous volumes to keep when the container `removed` is removed: those that have or will have a
+/// record, and those that other containers of the replica mount or track.
 fn kept_volumes(world: &World<'_>, id: &ReplicaId, removed: &str) -> BTreeSet<String> {
-    // A forced drain moves replicas without their data, and promises that the data stays.
+    // A forced drain reschedules replicas without their data, and guarantees that the data is kept.
     let operation = world.records.view.get::<NodeOperation>(&world.records.node.to_string());
     let is_forced_drain =
         operation.is_some_and(|operation| operation.force && operation.kind == NodeOperationKind::Drain);
@@ -118,9 +119,9 @@ fn kept_volumes(world: &World<'_>, id: &ReplicaId, removed: &str) -> BTreeSet<St
     remaining.flat_map(|container| container.kept_volumes().into_values()).chain(recorded).cloned().collect()
 }
 
-/// The container of a service on this node whose namespaces or volumes the wanted replica shares. It is up and not outgoing, and belongs to
-/// the replica that the scheduler pairs with this one: place `i` is paired with place `i mod count` of the other service. A global service
-/// has only one replica on the node.
+/// Returns the container of a service on this node whose namespaces or volumes the desired replica shares. It is
+/// running and not outgoing, and belongs to the replica that the scheduler pairs with this one: index `i` is paired
+/// with index `i mod count` of the other service. A global service has only one replica on the node.
 fn sibling<'a>(world: &World<'a>, wanted: &Wanted<'_>, service: &ServiceName) -> Option<&'a Container> {
     let count = wanted.deployment.services.get(service).filter(|spec| spec.placement != Placement::Global);
     let number = match wanted.desired.index {
@@ -128,7 +129,7 @@ fn sibling<'a>(world: &World<'a>, wanted: &Wanted<'_>, service: &ServiceName) ->
         ReplicaIndex::Host(_) => None,
     };
     let number = number.map(|number| number.to_string());
-    // A container that has done its work still lends its volumes.
+    // A completed container still provides its volumes.
     let is_completed = |container| {
         replica_of(container).and_then(|id| world.memory.get(&id)?.final_state)
             == Some(crate::plan::FinalState::Completed)
@@ -148,8 +149,9 @@ fn sibling<'a>(world: &World<'a>, wanted: &Wanted<'_>, service: &ServiceName) ->
         .min_by(|a, b| a.name.cmp(&b.name))
 }
 
-/// Whether one revision has both the replica and the container as they are. A replica that shares with a container gets that container's
-/// access to the node. A container from an earlier revision may have more access than the present revision may give to the replica.
+/// Whether a single revision matches both the replica and the container. A replica that shares with a container gains
+/// that container's host access, and a container from an earlier revision may have more than the current revision may
+/// grant.
 fn are_of_one_revision(world: &World<'_>, wanted: &Wanted<'_>, container: &Container) -> bool {
     let sibling = replica_of(container).and_then(|replica| world.records.wanted.get(&replica));
     [Some(wanted.deployment), sibling.map(|sibling| sibling.deployment)].into_iter().flatten().any(|revision| {
@@ -158,8 +160,8 @@ fn are_of_one_revision(world: &World<'_>, wanted: &Wanted<'_>, container: &Conta
     })
 }
 
-/// Whether a container, and every container whose namespaces it shares, has the spec of its service in this revision and mounts nothing
-/// from the node that the revision does not give them.
+/// Whether a container, and every container whose namespaces it shares, has its service's spec in this revision and
+/// mounts nothing from the host that the revision does not grant.
 fn is_as_given(world: &World<'_>, revision: &DeploymentSpec, container: &Container) -> bool {
     let mut open = vec![container];
     let mut seen = BTreeSet::new();
@@ -181,7 +183,7 @@ fn is_as_given(world: &World<'_>, revision: &DeploymentSpec, container: &Contain
     let allowed = sources(revision, services);
     let mut mounted =
         seen.into_iter().filter_map(|id| world.facts.containers.get(id)).flat_map(|container| &container.sources);
-    // The placeholders of a source have the values of the container's own replica.
+    // Placeholders in a mount source take the values of the container's own replica.
     let replica = replica_of(container).and_then(|id| world.records.wanted.get(&id));
     let filled: BTreeSet<String> = replica
         .iter()
@@ -194,7 +196,7 @@ fn is_as_given(world: &World<'_>, revision: &DeploymentSpec, container: &Contain
     mounted.all(|source| allowed.contains(source) || filled.contains(source))
 }
 
-/// The paths of the node and the named volumes that these services mount, also through `volumes_from`.
+/// Returns the host paths and named volumes that these services mount, including through `volumes_from`.
 fn sources<'a>(revision: &'a DeploymentSpec, services: Vec<&'a ServiceName>) -> BTreeSet<String> {
     let mut open = services;
     let mut seen = BTreeSet::new();

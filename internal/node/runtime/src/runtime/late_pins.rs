@@ -1,4 +1,4 @@
-//! Brings the image of a service to this node, and pins a tag at its first pull.
+//! Pulls a service's image to this node, and pins the digest of an unpinned tag on its first pull.
 
 use jaco_state::Transaction;
 use jaco_types::{Actor, DeploymentName, LatePin, ServiceName, ServiceSpec, Stored};
@@ -8,8 +8,8 @@ use crate::engine::PullProgress;
 use crate::pull::{PullError, PullRequest};
 
 impl Shared {
-    /// `service` must be that of the stored revision: a [`LatePin`] is found by its hash. The callbacks are those of
-    /// [`crate::pull::Pulls::ensure`].
+    /// Ensures that the image is on this node. `service` must come from the stored revision, because a [`LatePin`] is
+    /// looked up by its hash. The callbacks are passed to [`crate::pull::Pulls::ensure`].
     pub(super) async fn bring_image(
         &self,
         names: (&DeploymentName, &ServiceName),
@@ -27,12 +27,12 @@ impl Shared {
         let pin = LatePin { deployment: names.0.clone(), service: names.1.clone(), spec_hash: service.hash(), digest };
         let mut transaction = Transaction::new(Actor::Runtime);
         transaction.check_absent::<LatePin>(pin.key()).put(pin);
-        // A node without a leader must still start its replicas. A later pull gives the pin.
+        // A node without a leader must still start its replicas. A later pull pins the digest.
         if let Err(error) = jaco_state::commit(&*self.store, transaction).await {
             tracing::warn!(image = %service.container.image, %error, "the image that was pulled is not pinned");
             return Ok(());
         }
-        // Another node may have been first, with another image.
+        // Another node may have pinned a different digest first.
         self.pulls.ensure(request(), login(), on_progress, || ()).await.map(drop)
     }
 }

@@ -1,4 +1,4 @@
-//! Opens a volume for a backup, a restore or a move, and reads and writes it through a helper.
+//! Opens a volume for a backup, restore or move, and reads and writes it through a helper container.
 
 use std::sync::Arc;
 
@@ -17,7 +17,7 @@ use crate::files::ledger::{Ledger, Phase, make_private};
 use crate::files::replaced::Aside;
 use crate::files::staged::Staged;
 
-/// A volume with a helper on it. One command at a time has a volume open.
+/// A volume that a helper container has mounted. Only one command can have a volume open at a time.
 pub struct OpenVolume {
     shared: Arc<Shared>,
     name: String,
@@ -28,7 +28,7 @@ pub struct OpenVolume {
 }
 
 impl Runtime {
-    /// Makes an empty volume, or the directory of a file, unless the node has it. No container starts on it.
+    /// Creates an empty volume, or the directory for a file, unless it exists on this node. No container starts on it.
     async fn make(&self, spec: &DeploymentSpec, name: &str) -> Result<(), UserError> {
         let files = &self.shared.runner.files;
         let view = self.shared.store.view();
@@ -52,7 +52,7 @@ impl Runtime {
         }
     }
 
-    /// Opens a volume of the cluster by its name in the engine.
+    /// Opens a cluster-managed volume by its Docker name.
     pub async fn open_volume(&self, name: &str) -> Result<OpenVolume, UserError> {
         self.open_locked(name, self.lock_volume(name)?).await
     }
@@ -73,13 +73,13 @@ impl Runtime {
         })
     }
 
-    /// Makes an empty volume for a move. Only what an earlier move has left is replaced.
+    /// Creates an empty destination volume for a move. Only the leftovers of an earlier move are replaced.
     pub async fn open_for_move(&self, spec: &DeploymentSpec, name: &str) -> Result<OpenVolume, UserError> {
         self.remove_cached_copies().await;
         self.refuse_mounted(name)?;
         let view = self.shared.store.view();
         let command = self.lock_volume(name)?;
-        // A missing image must show before the services are stopped.
+        // Detect a missing image before the services are stopped.
         for (service_name, service) in &spec.services {
             if view.has_data_in(spec, service_name, name) {
                 self.pull((&spec.name, service_name), service).await?;
@@ -104,7 +104,8 @@ impl Runtime {
         volume.helper.write(0, Operation::Clear, nothing()).await.map(|_| volume)
     }
 
-    /// Opens a volume, and makes it if it is missing. Such a volume counts as missing until a restore has filled it.
+    /// Opens a volume, and creates it if necessary. A newly created volume counts as missing until a restore has filled
+    /// it.
     pub async fn open_for_restore(&self, spec: &DeploymentSpec, name: &str) -> Result<OpenVolume, UserError> {
         self.remove_cached_copies().await;
         let files = &self.shared.runner.files;
@@ -119,7 +120,7 @@ impl Runtime {
         let writing = files.writing.lock(name).await;
         let ledger = self.shared.ledger(&volume.location).await?;
         if !ledger.phase.has_content() {
-            // The archive takes the place of what `--copy-data` or the seed would put into a new volume.
+            // The restored archive replaces what `--copy-data` or the seed would write to a new volume.
             let copied = key.and_then(|key| spec.volumes.get(key)?.project.as_ref()?.copied_data.as_ref());
             let seed = spec.services.values().find_map(|service| service.container.seeds.get(key?));
             let blob = copied.or(seed).cloned();
@@ -139,36 +140,38 @@ impl OpenVolume {
         matches!(self.location, Location::Directory(_))
     }
 
-    /// The room that it takes, and that its disk has left.
+    /// Returns the volume's disk usage, and the free space on its disk.
     pub async fn measure(&mut self) -> Result<Room, UserError> {
         self.helper.measure(0).await
     }
 
-    /// Begins a copy of it on the node's own disk.
+    /// Starts a staging copy of the volume on the node's disk.
     pub(super) async fn begin_staged(&mut self) -> Result<Staged, UserError> {
         self.shared.runner.files.begin_staged(&self.name, Some(self.location.clone())).await
     }
 
-    /// Its content as a tar archive.
+    /// Streams the content as a tar archive.
     pub async fn pack(&mut self) -> Result<Pieces<'_>, UserError> {
         self.helper.read(0, Operation::Pack).await
     }
 
-    /// Copies its content into a volume of its own, which stays for a week. The volume must be held.
+    /// Saves the content in a separate volume, which is kept for a week. The volume must be write-locked.
     pub async fn keep_aside(&mut self) -> Result<(), UserError> {
         self.aside =
             self.shared.runner.files.keep_aside(&self.name, &mut self.helper, self.shared.clock.now_ms()).await?;
         Ok(())
     }
 
-    /// Replaces its content, all or nothing. The volume must be held.
+    /// Replaces the content atomically. The volume must be write-locked.
     pub async fn restore(&mut self, archive: Pieces<'_>) -> Result<(), UserError> {
         let ledger = Ledger { look: None, is_from_compose: false, ..self.shared.ledger(&self.location).await? };
-        // A restore that is cut off may still be completed, so a new volume must not be cleared any more. The guards of a move stay.
+        // An interrupted restore may still be completed, so a new volume must no longer be cleared. The phases that
+        // protect a move are kept.
         let phase = if ledger.phase == Phase::New { Phase::InUse } else { ledger.phase };
         self.record(Ledger { phase, restore_pending: true, ..ledger.clone() }).await?;
         let operation = if self.is_file() { Operation::RestoreFile } else { Operation::Restore };
-        // The helper replaces nothing before the end of its input. So a restore that fails earlier leaves no copy for `--undo` to find.
+        // The helper replaces nothing before EOF on its input. Confirming the saved copy last means that an earlier
+        // failure leaves none for `--undo` to find.
         let aside = self.aside.take();
         let files = &self.shared.runner.files;
         let confirm = async move {
@@ -179,11 +182,12 @@ impl OpenVolume {
         };
         self.helper.write(0, operation, archive.chain(stream::once(confirm)).boxed()).await?;
         self.record(Ledger { phase: Phase::InUse, restore_pending: false, ..ledger }).await?;
-        // Without its record a new volume would not draw its replicas to this node.
+        // Without a record, the new volume's replicas would not be scheduled on this node.
         self.shared.runner.files.report_volume(&self.name).await
     }
 
-    /// If it was made for a restore: empties it, and says that another program may write to it. A file has no name to be mounted by.
+    /// If the volume was created for a restore, empties it and returns true, so that another process may write to it.
+    /// Returns false for a file, which cannot be mounted by name.
     pub async fn begin_fill(&mut self) -> Result<bool, UserError> {
         if self.is_file() || self.shared.ledger(&self.location).await?.phase != Phase::Receiving {
             return Ok(false);
@@ -191,7 +195,7 @@ impl OpenVolume {
         self.helper.write(0, Operation::Clear, nothing()).await.map(|_| true)
     }
 
-    /// Lets containers start on what that program has written, once it is on the disk.
+    /// Syncs what that process wrote to disk, and then allows containers to start on the volume.
     pub async fn end_fill(&mut self) -> Result<(), UserError> {
         self.helper.write(0, Operation::Sync, nothing()).await?;
         let ledger = self.shared.ledger(&self.location).await?;
@@ -199,19 +203,19 @@ impl OpenVolume {
         self.shared.runner.files.report_volume(&self.name).await
     }
 
-    /// The changes since the last call; at first everything.
+    /// Streams the changes since the last call. The first call streams everything.
     pub async fn changes(&mut self) -> Result<Pieces<'_>, UserError> {
         self.helper.read(0, Operation::SendChanges).await
     }
 
-    /// Writes the [`OpenVolume::changes`] of another node's volume, and returns when they are on the disk.
+    /// Writes the [`OpenVolume::changes`] of another node's volume, and returns once they are on disk.
     pub async fn receive(&mut self, changes: Pieces<'_>) -> Result<(), UserError> {
         let operation = if self.is_file() { Operation::ReceiveFileChanges } else { Operation::ReceiveChanges };
         self.helper.write(0, operation, changes).await.map(drop)
     }
 
-    /// Prepares the old node for the commit of a move. If the volume has data, a container then starts on it only after a leader has
-    /// confirmed that it should. Returns the ledger for [`OpenVolume::take_over`].
+    /// Prepares the source node for the commit of a move. If the volume has data, a container then starts on it only
+    /// after a leader has confirmed that it should. Returns the state file for [`OpenVolume::take_over`].
     pub async fn hand_over(&mut self) -> Result<Vec<u8>, UserError> {
         let mut ledger = self.shared.ledger(&self.location).await?;
         if ledger.phase != Phase::New {
@@ -221,7 +225,7 @@ impl OpenVolume {
         Ok(serde_json::to_vec(&ledger).map_err(FileError::Ledger)?)
     }
 
-    /// Prepares the new node for the commit of a move.
+    /// Prepares the destination node for the commit of a move.
     pub async fn take_over(&mut self, ledger: &[u8]) -> Result<(), UserError> {
         self.record(serde_json::from_slice(ledger).map_err(FileError::Ledger)?).await
     }

@@ -1,4 +1,4 @@
-//! Has the running replicas on a volume prepare it for a backup, with their `pre_backup` commands.
+//! Runs the `pre_backup` commands of a volume's running replicas, to prepare it for a backup.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,11 +9,11 @@ use super::Runtime;
 use crate::error::FileError;
 use crate::plan::Records;
 
-/// A dump of a large database takes long.
+/// Dumping a large database takes a long time.
 const PRE_BACKUP_LIMIT: Duration = Duration::from_hours(6);
 
 impl Runtime {
-    /// Runs the `pre_backup` commands of the running replicas on these volumes, each once. Returns whether there was one.
+    /// Runs the `pre_backup` commands of each running replica on these volumes once. Returns whether there were any.
     pub async fn run_pre_backup(&self, volumes: &[String]) -> Result<bool, UserError> {
         let view = self.shared.store.view();
         let records = Records::read(&view, self.shared.node);
@@ -36,7 +36,7 @@ impl Runtime {
                 .services
                 .get(&wanted.desired.service)
                 .map_or(&[][..], |service| &service.container.hooks.pre_backup);
-            // The command's output is not quoted, as that of a dump may be anything.
+            // Do not include the command's output, because a dump may print anything.
             let id = &wanted.desired.id;
             let with_replica = |error: UserError| UserError {
                 message: format!("{} in {id}; to see why, run that command in `jaco exec -it {id} sh`", error.message),

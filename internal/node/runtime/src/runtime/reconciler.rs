@@ -1,6 +1,8 @@
-//! Keeps this node's containers as desired: follows store and engine, plans, starts steps, and reports.
+//! Reconciles this node's containers with the desired state: watches the cluster state and Docker, plans, starts steps,
+//! and reports.
 //!
-//! One task owns all state of the loop. Everything that takes time runs in a task of its own, whose result comes back as a [`Done`].
+//! A single task owns all state of the control loop. Anything slow runs in a separate task, which returns its result as
+//! a [`Done`].
 
 mod activity;
 mod containers;
@@ -39,10 +41,10 @@ use containers::{EngineState, Listing};
 use fencing::GuardState;
 use report_pace::ReportPace;
 
-/// Pause before a call to store or engine that concerns no single replica is tried again, milliseconds.
+/// The delay before retrying a cluster state or Docker call that is not specific to a replica, in milliseconds.
 const RETRY_MS: u64 = 1_000;
 
-/// The result of a task that ran beside the loop.
+/// The result of a background task.
 enum Done {
     EngineEventsEnded,
     CaughtUp(bool),
@@ -57,27 +59,27 @@ enum Done {
         generation: u64,
         result: Result<(), PullError>,
     },
-    /// `None` when its container has gone meanwhile.
+    /// `None` if the container has gone in the meantime.
     Probed(Option<Box<(Run, Prober)>>),
     Reported(Result<(), ProposeError>),
     NodeReported(Result<(), ProposeError>),
 }
 
-/// The state of the loop.
+/// The state of the control loop.
 pub(super) struct Reconciler {
     shared: Arc<Shared>,
     tasks: JoinSet<Done>,
     engine_updates: mpsc::Receiver<EngineUpdate>,
-    /// Given to the task that follows the engine, which begins when there is a cluster.
+    /// Passed to the task that watches Docker, which starts once there is a cluster.
     update_sender: Option<mpsc::Sender<EngineUpdate>>,
     engine: EngineState,
     containers: BTreeMap<String, Container>,
-    /// Sequence of the inspection that each container's state comes from, or that has found it gone.
+    /// For each container, the sequence number of the inspection that provided its state or found it removed.
     inspected: BTreeMap<String, u64>,
-    /// Containers that are being inspected, and whether they must be inspected again after that.
+    /// The containers that are being inspected, and whether each must be inspected again afterward.
     inspecting: BTreeMap<String, bool>,
     signals: Signals,
-    /// By the engine ids of their containers.
+    /// The active probes, by container ID.
     probes: BTreeMap<String, probes::Probed>,
     network: Option<NetworkStatus>,
     /// The number of reconnections when the last full listing began.
@@ -85,17 +87,17 @@ pub(super) struct Reconciler {
     memory: BTreeMap<ReplicaId, Memory>,
     /// The deployments that have replicas on this node.
     deployments: BTreeSet<DeploymentName>,
-    /// Replicas with a step under way.
+    /// The replicas with a step in progress.
     busy: BTreeSet<ReplicaId>,
-    /// Engine ids of containers that are being stopped and removed.
+    /// IDs of containers that are being stopped and removed.
     retiring: BTreeSet<String>,
     caught_up: bool,
     homecoming: Homecoming,
     /// See [`Facts::engine_since_ms`].
     engine_since_ms: u64,
-    /// The versions of the registry logins at the last pass.
+    /// The versions of the registry credentials at the last pass.
     login_versions: Vec<u64>,
-    /// Whether the replicas with data waited for an operator at the last pass.
+    /// Whether stateful replicas were waiting for `accept-data` at the last pass.
     data_waited: bool,
     catching_up: Activity,
     listing: Activity,
@@ -212,7 +214,7 @@ impl Reconciler {
         Ok(())
     }
 
-    /// Decides and starts everything that is due now. Returns the monotonic time of the next deadline.
+    /// Plans and starts everything that is due. Returns the monotonic time of the next deadline.
     fn pass(&mut self) -> u64 {
         let view = self.shared.store.view();
         let now = self.now();
@@ -238,7 +240,7 @@ impl Reconciler {
             self.shared.runner.logs.follow(stored_logs::logged(&records, &self.containers));
             planned = self.reconcile(&records, cluster, now);
         } else if self.follows_lease() {
-            // The engine is away, but its containers may still run: the guard must know the renewed lease.
+            // Docker is unavailable, but its containers may still be running, so the guard needs the renewed lease.
             self.order_guard(self.guard.orders.containers.clone());
         }
         let listing = self.engine.up().map(|_| &self.listing);
@@ -247,7 +249,7 @@ impl Reconciler {
         deadlines.chain(planned).chain(homecoming_check).fold(safety_tick, u64::min)
     }
 
-    /// Leaves the containers as they are whose replicas a returning node expects. Returns when to look at them again.
+    /// Leaves untouched the containers whose replicas a recovering node expects. Returns when to check them again.
     fn keep_expected(&mut self, records: &mut Records<'_>, now: Now) -> Option<u64> {
         self.homecoming = self.homecoming.follow(records, now);
         let expected = self.homecoming.expected(records, &self.containers, now);
@@ -268,7 +270,8 @@ impl Reconciler {
         }
     }
 
-    /// Waits until this node's store holds everything that was committed before this process started. Nothing is removed before that.
+    /// Waits until the local cluster state includes everything that was committed before this process started. Nothing
+    /// is removed before then.
     fn catch_up(&mut self, now: Now) {
         if !self.catching_up.is_due(now) {
             return;
@@ -330,7 +333,7 @@ impl Reconciler {
             if !may_start && fencing::is_exclusive_start(&job) {
                 continue;
             }
-            // The next pass follows at once, and reports the container as withdrawn.
+            // The next pass follows immediately, and reports the container as withdrawn.
             if matches!(job.step, Step::Withdraw { .. }) {
                 wake_at = Some(now.mono_ms);
             }

@@ -1,6 +1,7 @@
-//! Decides whether a change of the store concerns the containers of this node. Pure.
+//! Decides whether a change in the cluster state affects this node's containers. Pure.
 //!
-//! In a large cluster nearly all changes concern other nodes. A pass for each of them would keep every node busy.
+//! In a large cluster, nearly all changes affect only other nodes. A reconcile pass for each would keep every node
+//! busy.
 
 use std::collections::BTreeSet;
 
@@ -10,7 +11,7 @@ use jaco_types::{
     VolumeCopy,
 };
 
-/// Whether the runtime of this node must look again. `deployments` are those with replicas here.
+/// Whether this node's runtime must reconcile again. `deployments` lists those with replicas on this node.
 pub(super) fn concerns(event: &Event, node: NodeId, deployments: &BTreeSet<DeploymentName>) -> bool {
     match event {
         Event::Snapshot(_) => true,
@@ -75,7 +76,7 @@ fn change_concerns(change: &Change, node: NodeId, deployments: &BTreeSet<Deploym
     }
 }
 
-/// Whether the record before or after the change is such a one.
+/// Whether the record matches the predicate before or after the change.
 fn is_either<T: Stored>(change: &Change, is_such: impl Fn(&T) -> bool) -> bool {
     [change.before::<T>(), change.after::<T>()].into_iter().flatten().any(is_such)
 }

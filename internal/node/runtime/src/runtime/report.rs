@@ -1,6 +1,6 @@
-//! Builds the transactions in which this node reports its replicas and its own state. Pure.
+//! Builds the transactions that report this node's replicas and status. Pure.
 //!
-//! Each transaction holds only the difference to the committed records.
+//! Each transaction contains only the differences from the committed records.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, UNIX_EPOCH};
@@ -14,12 +14,14 @@ use jaco_types::{
 use crate::network::{NetworkProblem, NetworkStatus};
 use crate::plan::{OLD_SUFFIX, World, observe};
 
-/// States that are kept in a replica's history.
+/// The number of states kept in a replica's history.
 const HISTORY: usize = 10;
-/// Maximum number of observations and events in one transaction, which stays below its size limit even if each holds the last output of a failed container.
+/// The maximum number of observations and events per transaction. This stays below the size limit even if each contains
+/// the last output of a failed container.
 const AT_ONCE: usize = 150;
 
-/// The observations of all replicas that are or were here; `None` where the store should have none.
+/// Returns the observations of all replicas that are or were on this node, with `None` where the cluster state should
+/// have none.
 pub(super) fn observe_all(world: &mut World<'_>) -> BTreeMap<ReplicaId, Option<ReplicaObserved>> {
     let records = world.records;
     let ids: BTreeSet<&ReplicaId> = records.wanted.keys().chain(records.committed.keys()).collect();
@@ -34,8 +36,8 @@ pub(super) fn observe_all(world: &mut World<'_>) -> BTreeMap<ReplicaId, Option<R
     .collect()
 }
 
-/// Adds the observation's state to the history if it has changed, and copies the history into the observation. In this way the store also
-/// gets states that began and ended between two reports.
+/// Appends the observation's state to the history if it changed, and copies the history into the observation. This also
+/// records states that began and ended between two reports.
 fn keep_history(history: &mut Vec<StateChange>, observed: &mut ReplicaObserved, wall_ms: u64) {
     if history.last().is_none_or(|last| (last.state, last.code) != (observed.state, observed.code)) {
         history.push(StateChange { state: observed.state, code: observed.code, at_ms: wall_ms });
@@ -45,7 +47,7 @@ fn keep_history(history: &mut Vec<StateChange>, observed: &mut ReplicaObserved, 
     observed.history.clone_from(history);
 }
 
-/// The transaction that brings the committed observations up to date; empty when nothing has changed.
+/// Returns the transaction that updates the committed observations. It is empty if nothing changed.
 pub(super) fn difference(view: &View, observed: &BTreeMap<ReplicaId, Option<ReplicaObserved>>) -> Transaction {
     let mut transaction = Transaction::new(Actor::Runtime);
     for (id, now) in observed {
@@ -68,7 +70,8 @@ pub(super) fn difference(view: &View, observed: &BTreeMap<ReplicaId, Option<Repl
     transaction
 }
 
-/// Adds an event for each kill for memory that the store does not have yet. The observation ends when the replica leaves this node.
+/// Adds an audit event for each OOM kill that is not recorded yet, because the observation is lost when the replica
+/// leaves this node.
 fn audit_memory_kills(
     transaction: &mut Transaction,
     view: &View,
@@ -78,7 +81,7 @@ fn audit_memory_kills(
     let is_new = |at_ms: &&u64| before.is_none_or(|before| !before.mishaps.memory_kills_ms.contains(at_ms));
     for at_ms in now.mishaps.memory_kills_ms.iter().filter(is_new) {
         let node = view.get::<Node>(&now.node.to_string()).map(|node| node.hostname.to_string()).unwrap_or_default();
-        // The event gets the time of its commit, which is later if the daemon or the leader was away.
+        // The event is timestamped at its commit, which is later than the kill if the daemon or the leader was down.
         let killed_at = humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_millis(*at_ms));
         let subject = [
             ("deployment", now.deployment.to_string()),
@@ -87,7 +90,7 @@ fn audit_memory_kills(
             ("node", node),
             ("killed_at", killed_at.to_string()),
         ];
-        // A replica that comes back to this node remembers kills that its last observation does not have.
+        // A replica that returns to this node remembers kills that are missing from its last observation.
         let is_this_kill = |record: &AuditRecord| {
             record.event == "oom_killed" && subject.iter().all(|(key, value)| record.payload.get(*key) == Some(value))
         };
@@ -97,14 +100,14 @@ fn audit_memory_kills(
     }
 }
 
-/// Makes the transaction fail if the observation has changed. When a replica moves, two nodes write it one after the other, and the old
-/// node must not undo the new node's report from an older view.
+/// Makes the transaction fail if the observation has changed. When a replica is rescheduled, two nodes write it in
+/// turn, and the old node must not overwrite the new node's report based on a stale view.
 fn check(transaction: &mut Transaction, view: &View, id: &ReplicaId) {
     transaction.check_unchanged::<ReplicaObserved>(id.as_str(), view.version::<ReplicaObserved>(id.as_str()));
 }
 
-/// Gives back this node's exclusive slots whose replica does not run here any more. `runs` must know every container on this node, also those
-/// that are being made.
+/// Releases this node's exclusive slots whose replicas no longer run here. `runs` must cover every container on this
+/// node, including those being created.
 pub(super) fn give_back_slots(
     transaction: &mut Transaction,
     view: &View,
@@ -119,9 +122,9 @@ pub(super) fn give_back_slots(
     }
 }
 
-/// The transaction that reports whether this node can run containers; `None` when the store is up to date. States that the leader sets
-/// (draining, down, …) stay as they are. After a silence the leader makes the node `joining`, and the node makes itself `ready` when it is
-/// `clean`: no container runs here any more that is not wanted here.
+/// Returns the transaction that reports whether this node can run containers, or `None` if the cluster state is up to
+/// date. States that the leader sets (draining, down, …) are left unchanged. After an outage, the leader sets the node
+/// to `joining`, and the node sets itself to `ready` once it is `clean`: no undesired container is running on it.
 pub(super) fn node_status(
     view: &View,
     node: NodeId,
@@ -159,7 +162,7 @@ pub(super) fn node_status(
     let unisolated = network.problems.get(&NetworkProblem::Isolation);
     if is_ours_to_set {
         let ready = engine.is_ok() && (clean || status.state == NodeState::Ready);
-        // A node that was away during its drain continues the drain.
+        // A node that was down during its drain resumes the drain.
         status.state = match view.get::<NodeOperation>(&key) {
             None if engine.is_ok() && unisolated.is_some() => NodeState::IsolationUnavailable,
             _ if !ready => NodeState::Joining,

@@ -1,4 +1,4 @@
-//! Creates and starts the container of a sandbox. It belongs to no replica, so the loop of the runtime leaves it alone.
+//! Creates and starts sandbox containers. They belong to no replica, so the reconciler ignores them.
 
 use std::collections::BTreeSet;
 
@@ -11,7 +11,8 @@ use crate::engine::Container;
 use crate::error::SandboxError;
 
 impl Runtime {
-    /// The image must be on this node. A container that does not start is removed.
+    /// Creates and starts a sandbox's container. The image must be on this node. A container that fails to start is
+    /// removed.
     pub async fn start_sandbox(&self, sandbox: &SandboxContainer<'_>) -> Result<Container, UserError> {
         let engine = self.engine();
 

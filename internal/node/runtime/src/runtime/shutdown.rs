@@ -1,4 +1,4 @@
-//! Stops all containers before the machine shuts down, while they still have names, the mesh and their place in the routing.
+//! Stops all containers before the host shuts down, while DNS, the mesh and routing still work.
 
 use std::time::Duration;
 
@@ -6,18 +6,19 @@ use super::Runtime;
 use crate::container::DEFAULT_GRACE;
 use crate::engine::Container;
 
-/// The loop answers within this time, unless it does not run or has no engine. There is nothing to stop then.
+/// The control loop acknowledges a request within this time, unless it is not running or Docker is unavailable. In that
+/// case there is nothing to stop.
 const ANSWER_LIMIT: Duration = Duration::from_secs(2);
-/// Time for the order of the stops, for requests in flight and for hooks, beside the longest stop grace.
+/// The time allowed for stop ordering, in-flight requests and hooks, in addition to the longest stop grace period.
 const BESIDE_GRACE: Duration = Duration::from_secs(90);
 
-/// How far the loop has come with a shutdown.
+/// The control loop's progress with a shutdown.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) enum Shutdown {
     #[default]
     None,
     Requested,
-    /// Since this monotonic time, and with the longest stop grace of the containers.
+    /// Containers have been stopping since this monotonic time. `grace` is their longest stop grace period.
     Stopping {
         since_ms: u64,
         grace: Duration,
@@ -28,7 +29,7 @@ pub(super) enum Shutdown {
 }
 
 impl Shutdown {
-    /// Takes up a request.
+    /// Starts a requested shutdown. Returns whether one was requested.
     pub(super) fn begin<'a>(&mut self, now_ms: u64, containers: impl Iterator<Item = &'a Container>) -> bool {
         let is_requested = *self == Shutdown::Requested;
         if is_requested {
@@ -47,7 +48,7 @@ impl Shutdown {
 }
 
 impl Runtime {
-    /// Stops the containers of this node, and starts none afterwards. The next daemon starts them again.
+    /// Stops this node's containers and starts no more. The next daemon process restarts them.
     pub async fn shut_down(&self) {
         let mut state = self.shared.shutdown.subscribe();
         self.shared.shutdown.send_replace(Shutdown::Requested);

@@ -1,4 +1,5 @@
-//! Tests the runtime on the fake engine with paused time, and on a real engine. This file has the fixture.
+//! Tests the runtime against the fake engine with paused time, and against a real Docker daemon. This file defines the
+//! fixture.
 
 mod cleanup;
 mod commands;

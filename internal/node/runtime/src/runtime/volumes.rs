@@ -1,4 +1,4 @@
-//! Lists, finds and removes the volumes of this node, for the commands of operators.
+//! Lists, finds and removes this node's volumes, for operator commands.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -14,16 +14,16 @@ use crate::files::ledger::Ledger;
 use crate::files::staged::is_staged;
 use crate::plan::Records;
 
-/// How long a restore waits for the backup of a large volume. It may have other volumes open meanwhile.
+/// How long a restore waits for the backup of a large volume. The restore may have other volumes open in the meantime.
 const LOCK_TIMEOUT: Duration = Duration::from_hours(1);
 
-/// A volume or a recorded file of this node.
+/// A volume or recorded file on this node.
 pub struct ListedVolume {
-    /// Only a named volume has labels.
+    /// The volume. Only a named volume has labels.
     pub volume: Volume,
-    /// The project files that were kept as containers had changed them.
+    /// The project files that were not updated because containers had modified them.
     pub kept_files: Vec<String>,
-    /// The room that it takes, if that is known.
+    /// The disk usage, if known.
     pub bytes: Option<u64>,
 }
 
@@ -32,7 +32,7 @@ impl Runtime {
         self.shared.store.view().cluster().map(|cluster| cluster.cluster_id.clone()).unwrap_or_default()
     }
 
-    /// The cluster's volumes and recorded files on this node.
+    /// Lists the cluster's volumes and recorded files on this node.
     pub async fn volumes(&self) -> Result<Vec<ListedVolume>, UserError> {
         const NAMED_FILES: usize = 100;
         let view = self.shared.store.view();
@@ -46,7 +46,8 @@ impl Runtime {
             }
         }
         let with_ledger: BTreeSet<String> = files.volumes_with_ledger().collect();
-        // A copy that has arrived here has no record of its own until it counts. That of a removed node may be on this machine.
+        // A copy that was moved here has no record of its own until it becomes valid. A removed node's copy may also be
+        // on this host.
         let may_be_here = |copy: &&VolumeCopy| {
             copy.node == self.shared.node
                 || copy.is_file()
@@ -61,7 +62,7 @@ impl Runtime {
         }
         for (volume, ledger) in found {
             let had_data = view.copy_on(&volume.name, self.shared.node).is_some_and(|copy| copy.is_written);
-            // An empty volume in the place of a written one must show as missing.
+            // An empty volume in place of one that had data must be reported as missing.
             if ledger.phase.has_content() || !(had_data || volume.replaced_at_ms().is_some()) {
                 let kept_files = ledger.kept_paths().take(NAMED_FILES).collect();
                 let bytes = ledger.look.and_then(|look| look.bytes);
@@ -71,7 +72,8 @@ impl Runtime {
         Ok(listed)
     }
 
-    /// The deployment that has made a volume on this node, by its label. `None` without the volume or the label.
+    /// Returns the deployment that created a volume on this node, from its label. Returns `None` if the volume or the
+    /// label is missing.
     pub async fn deployment_of_volume(&self, name: &str) -> Result<Option<String>, UserError> {
         let volume = self.engine().volume(name).await?;
         Ok(volume.and_then(|volume| volume.labels.get(label::DEPLOYMENT).cloned()))
@@ -82,7 +84,7 @@ impl Runtime {
         lock.ok_or_else(|| VolumeError::Busy { volume: name.to_owned() })
     }
 
-    /// Returns when no command has the volume open. `report` is told if it waits.
+    /// Waits until no command has the volume open. `report` is called if it has to wait.
     ///
     /// Errors: `conflict` after an hour.
     pub async fn until_volume_is_free(&self, name: &str, report: impl Fn(&str)) -> Result<(), UserError> {
@@ -92,7 +94,8 @@ impl Runtime {
         free.map(drop).map_err(|_| busy.into())
     }
 
-    /// Errors: `volume_not_found` unless the node has it, and it is the cluster's.
+    /// Returns a volume's location. Fails with `volume_not_found` unless it exists on this node and belongs to the
+    /// cluster.
     pub(super) async fn locate(&self, name: &str) -> Result<Location, UserError> {
         let is_recorded = self.shared.store.view().unnamed_copy(name).is_some();
         let found = self.shared.runner.files.find(name).await?;

@@ -1,4 +1,4 @@
-//! Builds two specs of containers that together use every field.
+//! Builds two container specs that together set every field.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -25,7 +25,8 @@ fn network(name: &str) -> NetworkName {
     NetworkName::new(name).unwrap()
 }
 
-/// A spec with every field set. Without `..Default` a new field must be set here to compile, and needs a row in the table of `fields.rs` to pass.
+/// Returns a spec with every field set. There is no `..Default`, so a new field must be set here to compile, and needs
+/// a row in the table in `fields.rs` for the test to pass.
 pub(crate) fn everything(image: &str, deployment: &str) -> ContainerSpec {
     let attachment = |aliases: &[&str], priority| NetworkAttachment {
         aliases: texts(aliases),
@@ -159,7 +160,7 @@ pub(crate) fn everything(image: &str, deployment: &str) -> ContainerSpec {
     }
 }
 
-/// A spec with the values that cannot be combined with those of [`everything`].
+/// Returns a spec with the values that cannot be combined with those of [`everything`].
 pub(crate) fn the_rest(image: &str) -> ContainerSpec {
     ContainerSpec {
         image: image.to_owned(),

@@ -1,6 +1,6 @@
-//! Prepares the real engine for one test, and removes everything that the test has made there.
+//! Prepares the real Docker daemon for one test, and removes everything that the test created.
 //!
-//! Each test has its own cluster id, address range and names, and an image that needs no internet.
+//! Each test has its own cluster ID, address range and names, and an image that needs no internet access.
 
 use std::collections::HashMap;
 use std::path::Path;
@@ -26,20 +26,20 @@ pub(crate) struct Lab {
     pub(crate) docker: Docker,
     pub(crate) engine: Arc<DockerEngine>,
     pub(crate) cluster: String,
-    /// A deployment name of its own: bridge names come from it.
+    /// A unique deployment name, because bridge names are derived from it.
     pub(crate) deployment: String,
     pub(crate) pool: String,
-    /// Its registry is a closed port: only the local copy can be used.
+    /// The image's registry is a closed port, so only the local image can be used.
     pub(crate) image: String,
 }
 
 impl Lab {
-    /// Prints the reason and returns `None` where there is no engine or no static busybox.
+    /// Prints the reason and returns `None` if Docker or a static busybox is unavailable.
     pub(crate) async fn new(test: &str) -> Option<Lab> {
         Lab::with_image(test, &[]).await
     }
 
-    /// Like [`Lab::new`], with further lines of a Dockerfile for the image.
+    /// Like [`Lab::new`], with additional Dockerfile instructions for the image.
     pub(crate) async fn with_image(test: &str, changes: &[&str]) -> Option<Lab> {
         for needed in [SOCKET, BUSYBOX] {
             if !Path::new(needed).exists() {
@@ -68,7 +68,7 @@ impl Lab {
         Some(lab)
     }
 
-    /// Makes the image again, with these further lines of a Dockerfile.
+    /// Recreates the image with these additional Dockerfile instructions.
     pub(crate) async fn import(&self, changes: &[&str]) {
         let own = ["ENV PATH=/bin", "CMD [\"sleep\",\"1000\"]"];
         let (repo, tag) = self.image.rsplit_once(':').unwrap();
@@ -93,7 +93,7 @@ impl Lab {
         Arc::new(Runtime::new(Options::for_test(self.engine.clone(), store, NODE)))
     }
 
-    /// The engine's own description of a container; `null` when it does not exist.
+    /// Returns Docker's raw inspection of a container, or `null` if it does not exist.
     pub(crate) async fn inspect(&self, name: &str) -> serde_json::Value {
         match self.docker.inspect_container(name, None::<InspectContainerOptions>).await {
             Ok(found) => serde_json::to_value(found).unwrap(),
@@ -103,7 +103,8 @@ impl Lab {
 }
 
 impl Drop for Lab {
-    /// Cleans up, also after a failed test. Needs a thread of its own, because the test's own tokio runtime cannot be blocked on here.
+    /// Cleans up, even after a failed test. This needs a separate thread, because it cannot block on the test's own
+    /// tokio runtime.
     fn drop(&mut self) {
         let (cluster, deployment, image) = (self.cluster.clone(), self.deployment.clone(), self.image.clone());
         let work = move || {
@@ -143,7 +144,7 @@ async fn clean(cluster: &str, deployment: &str, image: &str) {
     let _gone = docker.remove_image(image, Some(force), None).await;
 }
 
-/// A root file system with nothing but busybox, as a tar archive.
+/// Returns a root file system that contains only busybox, as a tar archive.
 fn root() -> Vec<u8> {
     let mut tar = Vec::new();
     entry(&mut tar, "bin/busybox", b'0', "", &std::fs::read(BUSYBOX).unwrap());
@@ -159,7 +160,7 @@ fn root() -> Vec<u8> {
     tar
 }
 
-/// One entry in the ustar format.
+/// Appends one entry in the ustar format.
 fn entry(tar: &mut Vec<u8>, name: &str, kind: u8, link: &str, content: &[u8]) {
     let mut header = [0_u8; 512];
     let mut put = |at: usize, text: &str| header[at..at + text.len()].copy_from_slice(text.as_bytes());

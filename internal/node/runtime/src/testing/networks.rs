@@ -1,4 +1,4 @@
-//! Gives the runtime's tests plain engine networks, without subnets in the store, firewall or names.
+//! Provides plain Docker networks for the runtime's tests, without subnet records, a firewall or DNS.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Tests the removal and the stop of all containers of a cluster, on the fake engine.
+//! Tests stopping and removing all of a cluster's containers, on the fake engine.
 
 use std::sync::Arc;
 use std::time::Duration;

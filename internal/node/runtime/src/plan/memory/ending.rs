@@ -1,4 +1,4 @@
-//! Records how a failed run has ended, in a form that an observation keeps over a restart of the daemon.
+//! Records how a failed run ended, in a form that an observation preserves across daemon restarts.
 
 use std::collections::BTreeMap;
 
@@ -10,20 +10,20 @@ use crate::plan::EndCause;
 /// How the last failed run ended.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Ending {
-    /// Exit code; `None` when the health check failed and the process did not end.
+    /// The exit code, or `None` if the health check failed and the process did not exit.
     pub exit_code: Option<i64>,
-    /// Whether memory ran out.
+    /// Whether the container was OOM-killed.
     pub oom_killed: bool,
-    /// Whether a signal has ended a task before its time.
+    /// Whether a signal stopped a task before it finished.
     pub is_cut_off: bool,
-    /// The last lines of its output.
+    /// The last log lines.
     pub last_log: String,
-    /// What the failing health check printed.
+    /// The output of the failing health check.
     pub health_output: String,
 }
 
 impl Ending {
-    /// The ending of a container that has exited or is unhealthy.
+    /// Describes the failure of a container that has exited or is unhealthy.
     pub(super) fn of(container: &Container, cause: EndCause) -> Self {
         let ended = container.state == ProcessState::Exited;
         Ending {
@@ -35,7 +35,7 @@ impl Ending {
         }
     }
 
-    /// Reads back what [`Ending::details`] wrote.
+    /// Parses the output of [`Ending::details`].
     pub(super) fn read(details: &BTreeMap<String, String>) -> Self {
         Ending {
             exit_code: details.get("exit_code").and_then(|code| code.parse().ok()),
@@ -46,7 +46,7 @@ impl Ending {
         }
     }
 
-    /// The facts as users see them.
+    /// Returns the details that are shown to users.
     pub fn details(&self) -> BTreeMap<String, String> {
         let texts = [("last_log", &self.last_log), ("health_output", &self.health_output)];
         let texts = texts.into_iter().filter(|(_, text)| !text.is_empty()).map(|(name, text)| (name, text.clone()));

@@ -1,4 +1,4 @@
-//! Updates the memory of a replica when one of its steps begins, fails or succeeds.
+//! Updates a replica's in-memory state when one of its steps starts, fails or succeeds.
 
 use jaco_types::REPEATED_DETAIL;
 
@@ -7,13 +7,14 @@ use crate::engine::Container;
 use crate::now::Now;
 use crate::plan::{Step, backoff};
 
-/// Pause between two tries of a port that is closed.
+/// The delay between connection attempts to a closed port.
 const PORT_PAUSE_MS: u64 = 500;
-/// Failed pulls, creations or starts in a row that fail a trial, or move a replica. One may be a hiccup of the registry.
+/// The number of consecutive failed pulls, creations or starts that fails health verification or reschedules a replica.
+/// A single failure may be a transient registry error.
 const MAX_FAILED_STEPS: u32 = 3;
 
 impl Memory {
-    /// A step begins.
+    /// Records that a step has started.
     pub fn step_begins(&mut self, step: &Step, now: Now) {
         match step {
             Step::Pull => self.image = ImageState::Pulling,
@@ -31,7 +32,7 @@ impl Memory {
         }
     }
 
-    /// A step failed: remembers why, and waits longer after each failure.
+    /// Records why a step failed, and applies exponential backoff.
     pub fn step_failed(&mut self, mut problem: Problem, now: Now) {
         self.failed_steps = self.failed_steps.saturating_add(1);
         if self.keeps_failing() {
@@ -47,13 +48,14 @@ impl Memory {
         self.failed_steps >= MAX_FAILED_STEPS
     }
 
-    /// A step could not be carried out for a reason outside the replica: it is tried again after a second.
+    /// Schedules a retry in one second for a step that failed for a reason unrelated to the replica.
     pub fn step_postponed(&mut self, now: Now) {
         self.retry_at = Some(now.mono_ms + backoff(1));
         self.next_attempt_ms = None;
     }
 
-    /// A [`Step::Examine`] found a port closed. It is tried again soon, as the old container waits for it.
+    /// Records that a [`Step::Examine`] found a closed port. The retry follows soon, because the old container is
+    /// waiting for it.
     pub fn port_refused(&mut self, step: &Step, port: u16, now: Now) {
         if let Step::Examine { run, .. } = step {
             let earlier = self.closed.take().filter(|closed| closed.run == *run);
@@ -63,22 +65,22 @@ impl Memory {
         }
     }
 
-    /// The port of a route on which this container does not accept connections yet.
+    /// Returns the route's port on which this container does not accept connections yet.
     pub(in crate::plan) fn closed_port(&self, container: &Container) -> Option<&ClosedPort> {
         self.closed.as_ref().filter(|closed| closed.run == Run::of(container))
     }
 
-    /// A pull failed.
+    /// Records a failed pull.
     pub fn pull_failed(&mut self, problem: Problem, now: Now) {
         self.image = ImageState::Failed;
         self.failed_pulls = self.failed_pulls.saturating_add(1);
         self.step_failed(problem, now);
     }
 
-    /// A step succeeded.
+    /// Records that a step succeeded.
     pub fn step_done(&mut self, step: &Step) {
         self.problem = None;
-        // A container may end before its start has returned, and the backoff for that end stays.
+        // A container may exit before its start call returns. Keep the backoff for that exit.
         if !matches!(step, Step::Start { .. }) || self.retry_at.is_none() {
             self.attempt_now();
         }
@@ -89,7 +91,7 @@ impl Memory {
             }
             Step::Start { container, again } => {
                 self.withdrawing.remove(container);
-                // Users read restarts as a sign of trouble, and a backup, a restore or a move of a volume is none.
+                // Users read restarts as a sign of trouble, so a volume backup, restore or move does not count.
                 let is_restart = *again && !self.is_stopped_for_hold;
                 self.is_stopped_for_hold = false;
                 self.restart_count = self.restart_count.saturating_add(u32::from(is_restart));

@@ -1,4 +1,4 @@
-//! Tests the steps from one state of a replica to another.
+//! Tests the steps that take a replica from one state to another.
 
 use jaco_types::ServiceName;
 
@@ -105,7 +105,7 @@ fn going_back_to_the_old_spec_in_the_middle_keeps_the_old_container() {
     sim.assert_done();
 }
 
-/// After an apply and a quick rollback the first container has the wanted spec again, while its removal is under way.
+/// After an apply and a quick rollback, the first container has the desired spec again while it is being removed.
 #[test]
 fn a_container_that_is_being_removed_is_not_the_wanted_one_again() {
     let mut sim = Sim::new();
@@ -186,7 +186,7 @@ fn a_new_container_without_all_its_networks_is_replaced() {
     sim.settle();
     assert_eq!(sim.steps(), ["Retire", "Create", "Start"]);
     sim.assert_done();
-    // A container that serves is not replaced for that reason.
+    // A serving container is not replaced for that reason.
     sim.log.clear();
     sim.containers.values_mut().for_each(|container| container.networks.clear());
     sim.settle();
@@ -210,7 +210,7 @@ fn a_clock_that_is_set_back_takes_nothing_out_of_routing() {
     sim.now.wall_ms -= 3_600_000;
     sim.settle();
     sim.assert_done();
-    // A container that starts after the change counts by the new time.
+    // A container that starts after the clock change uses the new time.
     sim.exit(1);
     sim.settle();
     sim.assert_done();

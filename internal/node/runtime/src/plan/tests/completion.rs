@@ -1,4 +1,4 @@
-//! Tests services that end.
+//! Tests services that run to completion.
 
 use jaco_types::{RestartLimits, RestartMode};
 

@@ -1,4 +1,4 @@
-//! Tests that a replica ends as it is wanted, whatever happens in between.
+//! Tests that a replica converges to its desired state after any sequence of events.
 
 use proptest::prelude::*;
 
@@ -36,7 +36,8 @@ fn happening() -> impl Strategy<Value = Happening> {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 400, ..ProptestConfig::default() })]
 
-    /// Whatever happens, the replica ends with exactly the wanted container, and never has two containers without the `.old` suffix.
+    /// After any events, the replica ends up with exactly the desired container, and it never has two containers
+    /// without the `.old` suffix.
     #[test]
     fn a_replica_converges(happenings in proptest::collection::vec(happening(), 1..25)) {
         let mut sim = Sim::new();

@@ -1,8 +1,9 @@
-//! Tests that an exclusive replica runs only with lease, slot and guard.
+//! Tests that an exclusive replica runs only with a lease, a slot and a guard.
 
 use super::*;
 
-/// An exclusive replica whose slot belongs to this node, under a lease of this many milliseconds with 10 s to stop.
+/// Returns an exclusive replica whose slot this node owns, with a lease of this many milliseconds and a 10 s stop
+/// deadline.
 fn exclusive(lease_ms: u64) -> Sim {
     let mut sim = Sim::new();
     sim.wanted.as_mut().unwrap().1.exclusive = true;
@@ -18,7 +19,7 @@ fn renew_lease(sim: &mut Sim, lease_ms: u64) {
     sim.lease = Some(Lease { until, stop_within: Duration::from_secs(10) });
 }
 
-/// Lets the lease end, and this many milliseconds pass after it.
+/// Advances the clock to this many milliseconds after the lease expires.
 fn outlive_lease(sim: &mut Sim, ms: u64) {
     let end = u64::try_from(sim.lease.unwrap().until.as_millis()).unwrap();
     sim.advance(end + ms - sim.now.mono_ms);

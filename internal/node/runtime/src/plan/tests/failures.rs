@@ -1,10 +1,10 @@
-//! Tests how failures are counted, and when a replica is tried again.
+//! Tests how failures are counted, and when a replica is retried.
 
 use jaco_types::{Dependency, DependencyCondition, ServiceName};
 
 use super::*;
 
-/// Lets the container fail this many times, each time 1.5 s after its start. It is down afterwards.
+/// Makes the container fail this many times, each 1.5 s after its start. It is stopped afterward.
 fn fail(sim: &mut Sim, times: u32) {
     end_with(sim, 3, times);
 }

@@ -1,15 +1,15 @@
-//! Tracks whether a background task of the reconciler runs, and when it may start again.
+//! Tracks whether a background task of the reconciler is running, and when it may start again.
 
 use crate::now::Now;
 
-/// As [`Activity::not_before`]: the activity does not begin again by itself.
+/// A value for [`Activity::not_before`] that keeps the activity from starting again on its own.
 pub(super) const NEVER: u64 = u64::MAX;
 
-/// An activity beside the loop: one at a time, and not before a time.
+/// A background activity that runs one instance at a time, with an earliest start time.
 #[derive(Debug, Default)]
 pub(super) struct Activity {
     under_way: bool,
-    /// Monotonic time before which it does not begin, milliseconds.
+    /// The earliest monotonic start time, in milliseconds.
     pub(super) not_before: u64,
 }
 
@@ -26,13 +26,13 @@ impl Activity {
         self.under_way
     }
 
-    /// Whether it may begin now.
+    /// Whether the activity may start now.
     pub(super) fn is_due(&self, now: Now) -> bool {
         !self.under_way && now.mono_ms >= self.not_before
     }
 
-    /// The time at which the loop must wake for it. `None` while it is under way, because its end wakes the loop, and when it is due: then
-    /// this pass had nothing for it to do.
+    /// Returns when the loop must wake for the activity. Returns `None` while it is in progress, because its completion
+    /// wakes the loop, and when it is already due, because this pass then had no work for it.
     pub(super) fn wake_at(&self, now: Now) -> Option<u64> {
         (!self.under_way && now.mono_ms < self.not_before).then_some(self.not_before)
     }

@@ -1,4 +1,4 @@
-//! Follows whether the engine answers, and which containers it has.
+//! Tracks Docker's availability and its containers.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -16,30 +16,30 @@ use crate::plan::{Records, is_serving, owner_of};
 use crate::progress::count;
 use crate::runtime::Shared;
 
-/// Containers that are inspected at a time during a full listing.
+/// The number of concurrent inspections during a full listing.
 const INSPECTIONS_AT_ONCE: usize = 8;
 
-/// Whether the engine answers.
+/// Whether Docker responds.
 pub(super) enum EngineState {
     Unknown,
-    /// It does not, for this reason.
+    /// Docker is unavailable, for this reason.
     Down(String),
     Up(EngineUp),
 }
 
-/// State that is true only while the engine is up; it begins anew whenever the engine comes back.
+/// State that is valid only while Docker is up. It is reset whenever Docker comes back.
 ///
-/// The containers are not part of it: one that the engine cannot describe afterwards stays as it was. Neither is the listing under way,
-/// because a second one must not run beside it.
+/// The containers are not included, so that one that Docker cannot inspect afterward keeps its last known state.
+/// Neither is the listing in progress, because two listings must not run concurrently.
 pub(super) struct EngineUp {
     pub(super) api: ApiVersion,
-    /// Whether there was a full listing.
+    /// Whether a full listing has completed.
     pub(super) listed: bool,
-    /// Whether the engine could not describe every container at the last full listing: their replicas are not known.
+    /// Whether the last full listing failed to inspect some containers, whose replicas are therefore unknown.
     pub(super) has_unreadable: bool,
     /// Why the last full listing failed.
     pub(super) list_failure: Option<String>,
-    /// Whether the containers were watched since the last plan.
+    /// Whether the containers were watched continuously since the last plan.
     pub(super) watched: bool,
 }
 
@@ -62,11 +62,11 @@ impl EngineState {
     }
 }
 
-/// A full listing of the engine: all containers of our cluster.
+/// A full listing of this cluster's containers.
 pub(super) struct Listing {
     sequence: u64,
     inspections: Vec<Inspection>,
-    /// Containers that the engine could not describe.
+    /// The containers that Docker could not inspect.
     unreadable: Vec<(String, EngineError)>,
 }
 
@@ -80,7 +80,8 @@ impl Reconciler {
                 if matches!(self.engine, EngineState::Down(_)) {
                     self.engine_since_ms = self.now().wall_ms;
                 }
-                // A start in the future comes from a clock that was set back, and would make every later end look like a shutdown.
+                // A start time in the future means that the clock was set back, and would make every later exit look
+                // like a shutdown.
                 let started_at_ms = past.started_at_ms.filter(|started| *started <= self.now().wall_ms);
                 self.engine_since_ms = self.engine_since_ms.max(started_at_ms.unwrap_or(0));
                 past.signals.iter().for_each(|event| self.signals.note(event));
@@ -95,7 +96,7 @@ impl Reconciler {
                     self.note_memory_kill(&event.container, at_ms);
                 }
                 let busy = replica.is_some_and(|id| self.busy.contains(&id));
-                // The step under way has probably caused the event itself, and inspects the container at its end.
+                // The step in progress probably caused the event, and inspects the container when it finishes.
                 let is_of_step = matches!(event.action.as_str(), "create" | "start" | "rename");
                 if !(busy && is_of_step) {
                     self.inspect(event.container);
@@ -116,7 +117,7 @@ impl Reconciler {
         }
     }
 
-    /// Inspects a container, or inspects it once more after the inspection that is under way.
+    /// Inspects a container, or queues another inspection if one is in progress.
     pub(super) fn inspect(&mut self, id: String) {
         if let Some(again) = self.inspecting.get_mut(&id) {
             *again = true;
@@ -201,14 +202,15 @@ impl Reconciler {
         }
     }
 
-    /// Updates the known container from an inspection, unless a later inspection was applied already.
+    /// Updates the known container from an inspection, unless a later inspection was already applied.
     pub(super) fn apply_inspection(&mut self, inspection: Inspection, now: Now) {
         if self.inspected.get(&inspection.id).is_some_and(|known| *known > inspection.sequence) {
             return;
         }
         let Some(mut container) = inspection.found else {
             self.probes.remove(&inspection.id);
-            // An earlier inspection may still be under way, and would bring the container back. A later listing drops this entry.
+            // An earlier inspection may still be in flight, and would resurrect the container. A later listing drops
+            // this entry.
             self.inspected.insert(inspection.id.clone(), inspection.sequence);
             if let Some(removed) = self.containers.remove(&inspection.id)
                 && let Some(memory) = replica_of(&removed).and_then(|id| self.memory.get_mut(&id))
@@ -218,14 +220,15 @@ impl Reconciler {
             }
             return;
         };
-        // The engine's filter is not enough: only the label makes a container ours.
+        // Do not rely on Docker's filter: only the label proves that a container belongs to this cluster.
         let view = self.shared.store.view();
         if view.cluster().is_none_or(|cluster| cluster.cluster_id != container.label(label::CLUSTER_ID)) {
             return;
         }
         if let Some(id) = replica_of(&container) {
             self.follow_probe(&view, &mut container, now);
-            // Requests to a frozen container wait for a moment. They would fail if it left routing.
+            // Treat a frozen container as running. Its requests are only delayed briefly, but would fail if it were
+            // removed from routing.
             if container.state == ProcessState::Paused && self.shared.frozen.has(&container.id, inspection.sequence) {
                 container.state = ProcessState::Running;
             }
@@ -246,7 +249,7 @@ impl Reconciler {
         let view = self.shared.store.view();
         let records = Records::read(&view, self.shared.node);
         let Some(container) = self.containers.get(container) else { return };
-        // A replica may come back to the container of its old copy, and must then know of the kill.
+        // A replica may take back the container of its old copy, and must then know about the OOM kill.
         for id in owner_of(&records.wanted, container).into_iter().chain(replica_of(container)) {
             self.memory.entry(id).and_modify(|memory| memory.mishaps.note_memory_kill(at_ms));
         }
@@ -270,7 +273,7 @@ async fn list(shared: &Shared, cluster_id: &str) -> Result<Listing, EngineError>
         match result {
             Ok(inspection) => listing.inspections.push(inspection),
             Err(error) if error.is_unreachable() => return Err(error),
-            // A container that the engine cannot describe must not keep the others from being managed.
+            // A container that Docker cannot inspect must not prevent the others from being managed.
             Err(error) => listing.unreadable.push((id, error)),
         }
     }

@@ -1,4 +1,4 @@
-//! Tells the guard which exclusive containers run here, and wakes the reconciler when the lease ends.
+//! Registers this node's exclusive containers with the guard, and wakes the reconciler when the lease expires.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -18,27 +18,28 @@ use crate::now::Now;
 use crate::plan::{Plan, Step, World};
 use crate::runtime::Shared;
 
-/// A guard may take this long to start before it counts as missing. Longer than the daemon waits for the service manager to start one.
+/// How long a guard may take to start before it counts as missing. This is longer than the daemon waits for the service
+/// manager to start one.
 const GUARD_START_MS: u64 = 5_000;
 
-/// The guard as the loop knows it.
+/// The control loop's view of the guard.
 pub(super) struct GuardState {
-    /// The last orders that the guard has taken.
+    /// The last orders that the guard accepted.
     pub(super) orders: GuardOrders,
-    /// When the guard gets the same orders again: only after a failure.
+    /// Schedules resending the same orders, which happens only after a failure.
     pub(super) retry: Activity,
-    /// Whether the guard has taken its last orders.
+    /// Whether the guard accepted the last orders.
     guarded: bool,
-    /// Monotonic time of the first orders that it has not taken.
+    /// The monotonic time of the first orders that the guard did not accept.
     missing_since: Option<u64>,
-    /// Why there is no guard; set only when it is missing for longer than a guard needs to start.
+    /// Why the guard is unavailable. Set only once it has been missing for longer than it needs to start.
     missing: Option<String>,
     failures: FailureLog,
 }
 
 impl GuardState {
-    /// Takes over the orders that the guard has from an earlier process of this daemon. Its lease still counts, and its containers stay
-    /// guarded until the first full listing.
+    /// Adopts the orders that the guard received from an earlier daemon process. Their lease remains valid, and their
+    /// containers stay guarded until the first full listing.
     pub(super) fn take_over(shared: &Shared) -> Self {
         let orders = shared.exclusive.as_ref().map(|exclusive| exclusive.guard.orders()).unwrap_or_default();
         if let (Some(exclusive), Some(lease)) = (&shared.exclusive, orders.lease) {
@@ -54,7 +55,7 @@ impl GuardState {
         }
     }
 
-    /// Gives the guard new orders. The loop waits for that, so orders are never under way between two passes.
+    /// Sends the guard new orders. This blocks the loop, so no orders are in flight between passes.
     fn send(&mut self, guard: &dyn Guard, orders: GuardOrders, now: Now) {
         let result = guard.set_orders(&orders);
         self.guarded = result.is_ok();
@@ -80,19 +81,19 @@ impl GuardState {
     }
 }
 
-/// Resolves when the lease is renewed; never resolves without a receiver.
+/// Completes when the lease is renewed. Never completes without a receiver.
 pub(super) async fn renewed(receiver: Option<&mut watch::Receiver<Option<Lease>>>) {
     let renewed = match receiver {
         Some(receiver) => receiver.changed().await,
         None => std::future::pending().await,
     };
     if renewed.is_err() {
-        // The lease is never renewed again. The loop still wakes at its end, which is a deadline.
+        // The lease will never be renewed again. The loop still wakes when it expires, because that is a deadline.
         std::future::pending::<()>().await;
     }
 }
 
-/// The containers that the guard must know: exclusive containers that are up, or may be up soon.
+/// Returns the containers that the guard must know about: exclusive containers that are running or may be soon.
 pub(super) fn guarded(world: &World<'_>, plan: &Plan) -> BTreeMap<String, Duration> {
     let is_started = |container: &Container| {
         plan.steps.iter().any(|(_, step)| matches!(step, Step::Start { container: id, .. } if *id == container.id))
@@ -100,7 +101,7 @@ pub(super) fn guarded(world: &World<'_>, plan: &Plan) -> BTreeMap<String, Durati
     let is_busy = |container: &Container| replica_of(container).is_some_and(|id| world.is_held(&id));
     let exclusive = world.facts.containers.values().filter(|container| epoch_of(container).is_some());
     exclusive
-        // A container that changes its state, or whose replica has a step under way, may be up the next moment.
+        // A container that is changing state, or whose replica has a step in progress, may be running at any moment.
         .filter(|container| container.is_up() || is_started(container) || is_busy(container) || is_changing(container))
         .map(|container| (container.id.clone(), ExclusiveSlot::time_to_stop(container.stop_grace)))
         .collect()
@@ -110,7 +111,7 @@ fn is_changing(container: &Container) -> bool {
     container.state == ProcessState::Changing
 }
 
-/// The end of the lease as a deadline of the loop; `None` when it has ended, or when this node has no exclusive slot.
+/// Returns the lease expiry as a deadline for the loop, or `None` if it has passed or this node owns no exclusive slot.
 pub(super) fn next_end(permits: &ExclusivePermits, now: Now) -> Option<u64> {
     permits.lease_until.filter(|until| *until > now.mono_ms && !permits.epochs.is_empty())
 }
@@ -128,7 +129,8 @@ impl Reconciler {
         !self.guard.orders.containers.is_empty() || view.on_node::<ExclusiveSlot>(node).any(|slot| !slot.released)
     }
 
-    /// The node's present right to run exclusive replicas. Renews the guard's orders if that is due, but only when this node has an exclusive slot.
+    /// Returns the node's current permission to run exclusive replicas. If this node owns an exclusive slot, also
+    /// resends the guard's orders when a retry is due.
     pub(super) fn permits(&mut self, view: &View, now: Now) -> ExclusivePermits {
         let Some(exclusive) = &self.shared.exclusive else { return ExclusivePermits::default() };
         let lease = exclusive.lease.get();
@@ -143,7 +145,8 @@ impl Reconciler {
         permits
     }
 
-    /// Makes sure that the guard knows these containers. Returns false when it does not; then no exclusive container may be started.
+    /// Ensures that the guard knows these containers. Returns false if it does not, in which case no exclusive
+    /// container may start.
     pub(super) fn order_guard(&mut self, containers: BTreeMap<String, Duration>) -> bool {
         let Some(exclusive) = &self.shared.exclusive else { return false };
         let orders = GuardOrders { lease: exclusive.lease.get(), containers };

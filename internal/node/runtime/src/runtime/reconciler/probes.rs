@@ -1,4 +1,5 @@
-//! Runs the probes of the containers. Each has a task that ends only when its health changes, so a healthy one does not wake the loop.
+//! Runs container probes. Each has a task that finishes only when the health changes, so a healthy container does not
+//! wake the loop.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -16,13 +17,13 @@ use crate::plan::Run;
 use crate::probe::{ProbeLabel, Prober};
 use crate::runtime::Shared;
 
-/// The probe of a container that runs.
+/// The probe of a running container.
 pub(super) struct Probed {
     run: Run,
     address: Option<IpAddr>,
-    /// As of its last change of health.
+    /// The probe state as of the last health change.
     prober: Prober,
-    /// Ends its task.
+    /// Cancels the probe task.
     stop: CancellationToken,
 }
 
@@ -32,7 +33,7 @@ impl Drop for Probed {
     }
 }
 
-/// Whether the store shows this run as serving.
+/// Whether the cluster state shows this run as serving.
 fn was_ready(view: &View, container: &Container) -> bool {
     let observed = replica_of(container).and_then(|id| view.get::<ReplicaObserved>(id.as_str()));
     observed.is_some_and(|observed| {
@@ -44,7 +45,8 @@ fn was_ready(view: &View, container: &Container) -> bool {
 }
 
 impl Reconciler {
-    /// Follows a container that was just inspected, and gives it the health that its probe has found.
+    /// Starts or updates the probe of a container that was just inspected, and applies the probe's result to its
+    /// health.
     pub(super) fn follow_probe(&mut self, view: &View, container: &mut Container, now: Now) {
         let Some((probe, address)) = ProbeLabel::read(container) else { return };
         let run = Run::of(container);
@@ -57,7 +59,7 @@ impl Reconciler {
         if !container.is_up() {
             return;
         }
-        // A paused container would fail, and be restarted.
+        // Do not probe a paused container, which would fail and be restarted.
         let address = if container.state == ProcessState::Running { address } else { None };
         let probed = known.filter(|known| known.address == address).unwrap_or_else(|| self.watch(run, address, prober));
         self.probes.insert(container.id.clone(), probed);

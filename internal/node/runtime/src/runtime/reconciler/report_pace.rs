@@ -1,21 +1,22 @@
-//! Limits how often a node reports its replicas, without delaying the few reports of one change. Pure.
+//! Rate-limits a node's replica reports, without delaying the few reports of a single change. Pure.
 
 use std::time::Duration;
 
 use crate::now::Now;
 
-/// Reports that may follow each other without a pause. The end of a trial takes up to three, and the next step of a rollout waits for them.
+/// The number of reports that may be sent without a delay. Completing health verification takes up to three, and the
+/// next rollout step waits for them.
 const BURST: u32 = 4;
 
-/// Allows one report for each interval, and saves up to [`BURST`] that were not used.
+/// A token bucket that allows one report per interval, and saves up to [`BURST`] unused ones.
 #[derive(Debug, Default)]
 pub(super) struct ReportPace {
-    /// Monotonic time at which all reports so far are paid for, milliseconds.
+    /// The monotonic time at which the bucket is full again, in milliseconds.
     paid_at_ms: u64,
 }
 
 impl ReportPace {
-    /// Counts a report. Returns the monotonic time before which the next one must not begin.
+    /// Counts a report, and returns the earliest monotonic time for the next one.
     pub(super) fn count(&mut self, now: Now, interval: Duration) -> u64 {
         let interval_ms = u64::try_from(interval.as_millis()).unwrap_or(u64::MAX);
         self.paid_at_ms = self.paid_at_ms.max(now.mono_ms).saturating_add(interval_ms);

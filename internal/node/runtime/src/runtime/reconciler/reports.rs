@@ -1,4 +1,4 @@
-//! Reports the replicas and the state of this node to the store.
+//! Reports this node's replicas and status to the cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -20,7 +20,7 @@ impl Reconciler {
         let engine = match &self.engine {
             EngineState::Unknown => return,
             EngineState::Down(reason) => Err(reason.as_str()),
-            // The engine answers, but its containers cannot be listed.
+            // Docker responds, but its containers cannot be listed.
             EngineState::Up(EngineUp { list_failure: Some(reason), .. }) => Err(reason.as_str()),
             EngineState::Up(engine) if engine.listed => Ok(()),
             EngineState::Up(_) => return,
@@ -44,21 +44,24 @@ impl Reconciler {
         }
     }
 
-    /// Whether this node knows what should run here, and the replica of every container that is here.
+    /// Whether this node knows what it should run, and the replica of each of its containers.
     pub(super) fn knows_all_containers(&self) -> bool {
         self.caught_up && self.engine.up().is_some_and(|engine| !engine.has_unreadable)
     }
 
-    /// Whether a container of ours is up that is not wanted here. A node that was away stops such containers before it is ready.
+    /// Whether an undesired container of this cluster is running here. A node that was down stops such containers
+    /// before it becomes ready.
     ///
-    /// A step that is under way counts too: after a boot the node starts its containers before it has learnt which of them have moved.
+    /// A step in progress also counts, because after a boot the node starts its containers before it learns which of
+    /// them were rescheduled.
     fn runs_unwanted(&self, records: &Records<'_>) -> bool {
         let found = by_replica(&records.wanted, &self.containers);
         let up = found.iter().filter(|(_, found)| found.iter().any(|container| container.is_up()));
         up.map(|(id, _)| id).chain(&self.busy).any(|id| !records.is_desired(id))
     }
 
-    /// Reports the replicas, and gives back the slots of exclusive replicas that are gone. `present` are the replicas with a container here.
+    /// Reports the replicas, and releases the slots of exclusive replicas that are gone. `present` lists the replicas
+    /// with a container on this node.
     pub(super) fn report(
         &mut self,
         records: &Records<'_>,
@@ -83,7 +86,8 @@ impl Reconciler {
 
     pub(super) fn report_ended(&mut self, result: Result<(), ProposeError>, now: Now) {
         self.reporting.end();
-        // A refusal means that a record has changed meanwhile: the next pass sees the change and may report at once.
+        // A rejection means that a record changed concurrently. The next pass sees the change and may report
+        // immediately.
         let overtaken = matches!(result, Err(ProposeError::Refused { .. }));
         if self.is_committed(result) {
             count(&self.shared.runner.stats.reports);
@@ -97,14 +101,14 @@ impl Reconciler {
         self.tasks.spawn(async move { done(shared.store.propose(transaction).await.map(|_| ())) });
     }
 
-    /// Whether a report was committed. Logs why it was not.
+    /// Whether a report was committed. Logs the reason if it was not.
     fn is_committed(&mut self, result: Result<(), ProposeError>) -> bool {
         match result {
             Ok(()) => {
                 self.report_failures.recovered(Instant::now());
                 true
             }
-            // The record has changed meanwhile. The next report is made from the newer view.
+            // The record changed concurrently. The next report is built from the newer view.
             Err(error @ ProposeError::Refused { .. }) => {
                 tracing::debug!(%error, "a report was overtaken by a newer state");
                 false

@@ -36,7 +36,7 @@ impl Reconciler {
         self.tasks.spawn(async move { Done::Step(Box::new(shared.runner.perform(job).await)) });
     }
 
-    /// Ends the pause after failed pulls when a login has changed.
+    /// Resets the backoff after failed pulls when registry credentials change.
     pub(super) fn follow_logins(&mut self, view: &jaco_state::View) {
         let logins = view
             .list::<RegistryCredential>()
@@ -53,7 +53,7 @@ impl Reconciler {
         }
     }
 
-    /// Ends the pauses between attempts when an operator has accepted this node's data: they have grown while the replicas waited.
+    /// Resets the backoff when an operator accepts this node's data, because it grew while the replicas were waiting.
     pub(super) fn follow_acceptance(&mut self, view: &jaco_state::View) {
         let waits = view.data_waits(self.shared.node);
         if std::mem::replace(&mut self.data_waited, waits) && !waits {
@@ -88,7 +88,7 @@ impl Reconciler {
             self.apply_inspection(inspection, now);
         }
         let Some(memory) = self.memory.get_mut(&outcome.id) else { return };
-        // The result of a step for another generation does not concern the wanted one.
+        // Ignore the result of a step for a different generation.
         if outcome.generation.is_some_and(|generation| generation != memory.generation) {
             return;
         }

@@ -1,4 +1,4 @@
-//! Tests the deletion of directories and helpers that nothing needs any more.
+//! Tests the removal of directories and helper containers that are no longer needed.
 
 use std::fs;
 
@@ -9,7 +9,7 @@ use crate::Layout;
 async fn a_directory_that_cannot_be_judged_stays_and_the_cleanup_goes_on_with_the_others() {
     let folder = tempfile::tempdir().unwrap();
     let layout = Layout { files: folder.path().join("files"), secrets: folder.path().join("secrets") };
-    // Secrets are looked at first, so the error comes before the others.
+    // Secrets are checked first, so the error occurs before the other directories are reached.
     let directories = [layout.secrets.join("broken"), layout.files.join("unused"), layout.files.join("mounted")];
     for directory in &directories {
         fs::create_dir_all(directory).unwrap();

@@ -1,4 +1,4 @@
-//! Tests commands in containers, and what their callers receive.
+//! Tests exec in containers, and the events that clients receive.
 
 use super::*;
 use crate::engine::{ExecCommand, TerminalSize};
@@ -41,7 +41,7 @@ async fn a_command_whose_start_hangs_is_not_reported_as_running() {
     assert!(matches!(started, Err(crate::engine::EngineError::Timeout { .. })), "{started:?}");
 }
 
-/// Runs a replica, and returns the id of its container.
+/// Starts a replica and returns its container ID.
 async fn own_container(fixture: &Fixture) -> String {
     fixture.want("image", 1);
     fixture.running().await;

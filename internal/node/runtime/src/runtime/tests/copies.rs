@@ -1,4 +1,4 @@
-//! Tests that no container starts on a volume whose record says that the data is elsewhere, or gone.
+//! Tests that no container starts on a volume whose record shows that the data is on another node or lost.
 
 use jaco_state::Transaction;
 use jaco_types::{ClusterMeta, ErrorCode, Mount, ReplicaDesired, Reschedule, VolumeCopy, VolumeName};
@@ -25,7 +25,7 @@ fn record(fixture: &Fixture) -> Option<VolumeCopy> {
     fixture.bench.store.view().copy_on(VOLUME, NODE).cloned()
 }
 
-/// The service has run on its volume, and is stopped.
+/// Returns a fixture whose service has run on its volume and is now stopped.
 async fn stopped(feature_level: u32) -> Fixture {
     let fixture = Fixture::new();
     put(&fixture, ClusterMeta { feature_level, ..fixture.bench.store.view().cluster().unwrap().clone() });

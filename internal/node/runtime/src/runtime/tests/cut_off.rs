@@ -1,4 +1,5 @@
-//! Tests that a job or a migration which a signal has ended is no success, whatever its exit code.
+//! Tests that a job or migration that was stopped by a signal does not count as successful, regardless of its exit
+//! code.
 
 use jaco_types::{Dependency, DependencyCondition, ReplicaDesired, ReplicaRole, RestartMode, ServiceSpec, Trial};
 use tokio::time::sleep;
@@ -7,7 +8,7 @@ use super::*;
 
 const NAME: &str = "shop-web-0";
 
-/// The run of a job, and a service whose end another one waits for. Both run.
+/// Returns two running fixtures: a job run, and a service that another service waits on to complete.
 async fn both_kinds() -> [Fixture; 2] {
     let service = ServiceSpec { restart: RestartMode::No, ..testing::service("image") };
     let replica = ReplicaDesired { trial: Some(Trial::default()), ..testing::desired("shop", "web", &service) };

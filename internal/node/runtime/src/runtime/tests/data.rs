@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::*;
 
-/// The anonymous volumes of every container, by its name.
+/// Returns the anonymous volumes of every container, by container name.
 fn volumes(fixture: &Fixture) -> BTreeMap<String, BTreeMap<String, String>> {
     let state = fixture.engine.state();
     state.containers.values().map(|container| (container.name.clone(), container.anonymous.clone())).collect()
@@ -23,7 +23,7 @@ async fn volumes_that_an_image_declares_stay_with_the_replica_and_never_have_two
     let first = volumes(&fixture);
     assert_eq!(first["shop-web-0"].keys().collect::<Vec<_>>(), ["/data"]);
 
-    // The order is start-first, because the scheduler does not know volumes that an image declares.
+    // The order is start-first, because the scheduler does not know about volumes that an image declares.
     fixture.engine.state().calls.clear();
     fixture.want("two", 2);
     fixture.until(|seen| seen.generation == 2 && seen.state == ReplicaState::Running).await;
@@ -33,7 +33,7 @@ async fn volumes_that_an_image_declares_stay_with_the_replica_and_never_have_two
     assert!(at("stop shop-web-0.old") < at("start shop-web-0"), "{calls:?}");
     assert_eq!(volumes(&fixture), first);
 
-    // The volumes also survive when the old container is down.
+    // The volumes also survive if the old container has exited.
     fixture.engine.exit("shop-web-0", 1);
     fixture.want("three", 3);
     fixture.until(|seen| seen.generation == 3 && seen.state == ReplicaState::Running).await;
@@ -51,7 +51,7 @@ async fn a_failure_comes_with_the_last_output_in_the_same_write() {
     let before = fixture.bench.store.view().index();
     fixture.engine.exit("shop-web-0", 3);
     fixture.until(|seen| seen.state == ReplicaState::Failed).await;
-    // The fake engine writes each container's id into its log.
+    // The fake engine writes each container's ID to its log.
     let details = fixture.bench.observed("shop-web-0").unwrap().details;
     assert_eq!((details["last_log"].as_str(), details["exit_code"].as_str()), (container.as_str(), "3"));
     assert_eq!(fixture.bench.store.view().index(), before + 1);
@@ -64,7 +64,7 @@ async fn many_failures_at_once_fit_into_the_store() {
     let observed = (0..400).map(|number| {
         let mut now = observation(&desired, NODE, ReplicaState::Failed);
         now.id = jaco_types::ReplicaId::new(format!("shop-web-{number}")).unwrap();
-        // Each of these characters needs two in the stored form.
+        // Each of these characters takes two bytes when stored.
         now.details.insert("last_log".to_owned(), "\"".repeat(crate::last_output::LOG_BYTES));
         now.details.insert("health_output".to_owned(), "\"".repeat(crate::last_output::HEALTH_BYTES));
         (now.id.clone(), Some(now))

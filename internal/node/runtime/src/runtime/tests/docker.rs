@@ -1,4 +1,4 @@
-//! Tests the runtime on a real engine.
+//! Tests the runtime against a real Docker daemon.
 
 mod fields;
 
@@ -43,7 +43,7 @@ impl Running {
 
 fn shell(lab: &Lab, script: &str) -> ServiceSpec {
     let mut service = testing::service(&lab.image);
-    // The registry refuses connections, so the local copy is used.
+    // The registry refuses connections, so the local image is used.
     service.pull_policy = jaco_types::PullPolicy::PreferRemote;
     service.container.command = Some(["sh", "-c", script].map(str::to_owned).into());
     service
@@ -98,7 +98,7 @@ async fn killed_adopted_replaced_and_deleted() {
     assert!(lines.contains(&(LogStream::Stderr, "err".to_owned())));
     assert!(lines.iter().any(|(_, line)| line.len() == 20_000), "a long line comes whole");
 
-    // A killed process is started again, once, in the same container.
+    // A killed process is restarted once, in the same container.
     lab.engine.kill(&container, "SIGKILL").await.unwrap();
     bench
         .until(&id, LIMIT, |now| now.is_some_and(|now| now.restart_count == 1 && now.state == ReplicaState::Running))
@@ -106,7 +106,8 @@ async fn killed_adopted_replaced_and_deleted() {
     assert_eq!(bench.observed(&id).unwrap().container_id.as_ref(), Some(&container));
     let started = lab.inspect(&id).await["State"]["StartedAt"].clone();
 
-    // While no daemon runs, two containers appear: one with the labels of another cluster, and one of ours that is not wanted.
+    // While the daemon is down, two containers appear: one with another cluster's labels, and an undesired one of this
+    // cluster.
     running.stop().await;
     let mut labels: std::collections::BTreeMap<_, _> =
         [(jaco_types::label::REPLICA_ID.to_owned(), "other-web-0".to_owned())].into();
@@ -123,7 +124,7 @@ async fn killed_adopted_replaced_and_deleted() {
         lab.engine.start(&made).await.unwrap();
     }
 
-    // A new daemon adopts our container, removes the orphan and leaves the stranger alone.
+    // A new daemon adopts its container, removes the orphan and ignores the other cluster's container.
     let runtime = lab.runtime(&bench);
     let running = Running::start(&runtime);
     let end = std::time::Instant::now() + LIMIT;
@@ -159,7 +160,7 @@ async fn stop_first_honours_signal_and_grace_and_keeps_the_volume() {
     let bench = lab.bench();
     let runtime = lab.runtime(&bench);
     let running = Running::start(&runtime);
-    // The process works for two seconds after the signal, so it can only finish with a longer grace.
+    // The process keeps working for two seconds after the signal, so it only finishes with a longer grace period.
     let script = "cat /data/*; trap 'sleep 2; echo finished >/data/one; exit 0' USR1; while :; do sleep 0.1; done";
     let mut service = shell(&lab, script);
     service.container.stop_signal = Some("SIGUSR1".to_owned());
@@ -247,7 +248,7 @@ async fn anonymous_volumes_go_from_container_to_container_and_with_the_replica()
     running.stop().await;
 }
 
-/// Images of databases have moved their volume from one version to the next.
+/// Some database images have changed their volume path between versions.
 #[tokio::test]
 async fn a_rollback_finds_the_volume_that_the_image_between_declared_elsewhere() {
     let test = "a_rollback_finds_the_volume_that_the_image_between_declared_elsewhere";
@@ -298,7 +299,7 @@ async fn the_last_lines_of_the_last_run_are_reported() {
     running.stop().await;
 }
 
-/// Forwards connections to the engine until the returned tasks are dropped, which breaks the connections.
+/// Proxies connections to Docker until the returned tasks are dropped, which breaks the connections.
 fn proxy(path: &std::path::Path) -> JoinSet<()> {
     let listener = UnixListener::bind(path).unwrap();
     let mut tasks = JoinSet::new();
@@ -340,7 +341,7 @@ async fn a_cut_link_to_the_engine_is_visible_and_mended_without_touching_contain
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     };
-    // There is no engine at the start.
+    // Docker is initially unreachable.
     status(NodeState::Joining).await;
     let mut link = proxy(&socket);
     let first = settled(&bench, &id, 1).await;
@@ -366,7 +367,7 @@ async fn a_cleared_command_is_not_the_images_own() {
     let mut service = shell(&lab, "");
     service.container.command = Some(Vec::new());
     let id = want(&lab, &bench, &service, 1, ReplaceOrder::StartFirst);
-    // The image has no entrypoint, so nothing is left to run, and the engine says so.
+    // The image has no entrypoint, so there is nothing to run, and Docker reports that.
     bench
         .until(&id, LIMIT, |seen| {
             let message = seen.and_then(|seen| seen.message.as_deref()).unwrap_or_default().to_lowercase();

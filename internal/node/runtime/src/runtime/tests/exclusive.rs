@@ -11,7 +11,7 @@ use jaco_types::{NodeOperation, NodeOperationKind, ReplicaId};
 use super::*;
 use crate::lease::{Exclusive, Guard, GuardOrders, Lease, LeaseHandle};
 
-/// Keeps its orders; refuses new ones while it is `absent`.
+/// A guard that stores its orders, and rejects new ones while it is `absent`.
 #[derive(Default)]
 struct FakeGuard {
     orders: Mutex<GuardOrders>,
@@ -34,20 +34,20 @@ impl Guard for FakeGuard {
     }
 }
 
-/// The cluster's answer to a linearizable read. This node's own view does not depend on it.
+/// The cluster's response to a linearizable read. It does not affect this node's local view.
 #[derive(Clone)]
 enum Answer {
-    /// This node's own view.
+    /// This node's local view.
     Same,
-    /// Another, newer view.
+    /// A different, newer view.
     View(View),
     /// An error.
     Refused(ProposeError),
-    /// None at all.
+    /// No response.
     Never,
 }
 
-/// The store of a node that may be behind its cluster.
+/// The store of a node that may lag behind its cluster.
 struct LaggingStore {
     local: Arc<MemoryStore>,
     answer: Mutex<Answer>,
@@ -70,7 +70,7 @@ impl StoreWrapper for LaggingStore {
     }
 }
 
-/// A runtime with the parts that exclusive replicas need.
+/// A runtime with the components that exclusive replicas need.
 struct ExclusiveFixture {
     store: Arc<AsStore<LaggingStore>>,
     fixture: Fixture,
@@ -202,7 +202,7 @@ async fn a_stop_by_the_guard_is_no_failure_of_the_replica() {
     assert_eq!(setup.fixture.bench.observed("shop-web-0").unwrap().failures, 0);
 }
 
-/// A view of the cluster with this slot, which this node has not applied yet.
+/// Returns a view of the cluster with this slot, which this node has not applied yet.
 fn cluster_with(slot: Option<ExclusiveSlot>) -> View {
     let store = MemoryStore::new(TokioClock::start());
     let mut transaction = Transaction::new("test");
@@ -214,7 +214,7 @@ fn cluster_with(slot: Option<ExclusiveSlot>) -> View {
     store.view()
 }
 
-/// In this node's own view the slot belongs to the node, but the cluster has changed it since.
+/// The local view shows that this node owns the slot, but the cluster has since changed it.
 #[tokio::test(start_paused = true)]
 async fn no_exclusive_replica_starts_by_a_view_that_is_behind_the_cluster() {
     let replica = ReplicaId::new("shop-web-0").unwrap();
@@ -233,7 +233,7 @@ async fn no_exclusive_replica_starts_by_a_view_that_is_behind_the_cluster() {
         let setup = ExclusiveFixture::new();
         setup.want();
         setup.renew_lease(3_600);
-        // The read that the loop makes at its start does not count.
+        // Exclude the read that the control loop makes at startup.
         tokio::time::sleep(Duration::from_secs(1)).await;
         let before = setup.store.reads.load(Ordering::Relaxed);
         *setup.store.answer.lock().unwrap() = answer;

@@ -1,4 +1,4 @@
-//! Tests that the runtime leaves alone the containers that are not of this cluster.
+//! Tests that the runtime ignores containers that do not belong to this cluster.
 
 use super::*;
 

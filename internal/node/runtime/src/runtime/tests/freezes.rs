@@ -1,4 +1,4 @@
-//! Tests what the node does while the containers on a volume are frozen. The tests play the freezer.
+//! Tests the node's behavior while the containers on a volume are frozen. The tests simulate the freezer.
 
 use tokio::io::{AsyncBufReadExt, BufReader, DuplexStream, Lines};
 use tokio::sync::mpsc;

@@ -1,4 +1,4 @@
-//! Gives the volumes of the fake engine real directories, and runs the real helper on them in the test's process.
+//! Backs the fake engine's volumes with real directories, and runs the real files helper on them in the test process.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -10,7 +10,8 @@ use tokio::io::{AsyncReadExt, DuplexStream};
 use crate::engine::fake::HelperOn;
 use crate::engine::{OutputStream, StartedExec, Volume};
 
-/// The directory is made below `root` at its first use. So a volume that was deleted and made again has a new, empty one.
+/// Returns a volume's directory, creating it below `root` on first use. A recreated volume therefore starts with a new,
+/// empty directory.
 pub(super) fn directory(root: &Path, volume: &mut Volume) -> PathBuf {
     if volume.mountpoint.is_empty() {
         volume.mountpoint = tempfile::tempdir_in(root).unwrap().keep().display().to_string();

@@ -1,6 +1,7 @@
-//! Tests random histories of a node's volumes: nothing deletes or overwrites written data unasked, and empty anonymous volumes go.
+//! Tests random event sequences on a node's volumes: written data is deleted or overwritten only on request, and empty
+//! anonymous volumes are removed.
 //!
-//! The runtime and the helper are the real ones. A row is a file in the directory of a volume.
+//! The runtime and the files helper are real. A "row" is a file in a volume's directory.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,30 +16,30 @@ use tokio::time::{Instant, sleep};
 use super::helpers;
 use super::*;
 
-/// Each image declares a volume at the path of its name.
+/// Each image declares a volume at `/<image name>`.
 const IMAGES: [&str; 2] = ["data", "moved"];
 
 type Rows = BTreeSet<String>;
 
 #[derive(Debug, Clone, Copy)]
 enum Event {
-    /// An apply or a rollback. Another name of the service is a rename.
+    /// An apply or a rollback. A different service name means a rename.
     Apply {
         service: &'static str,
         image: &'static str,
         has_named_volume: bool,
     },
-    /// As scaling to 0, `stop` and `delete` do.
+    /// Removes all replicas, as scaling to 0, `stop` and `delete` do.
     EndReplicas,
     /// Each running container writes a row to each of its volumes.
     Write,
     Crash,
     RestartDaemon,
-    /// The daemon's loops for files and idle volumes make a pass.
+    /// Runs one pass of the daemon's maintenance loops for files and idle volumes.
     Tend,
     Hour,
     Backup(Index),
-    /// Of the last backup.
+    /// Restores the last backup.
     Restore {
         volume: Index,
         discards: bool,
@@ -48,7 +49,7 @@ enum Event {
     Prune,
 }
 
-/// Each event with the milliseconds until the next one, which may find the node in the middle of its work.
+/// Generates events, each with the milliseconds until the next one, which may arrive while the node is still working.
 fn events() -> impl Strategy<Value = Vec<(Event, u64)>> {
     let apply = (select(&["db", "postgres"][..]), select(&IMAGES[..]), any::<bool>());
     let restore = (any::<Index>(), prop::bool::weighted(0.2), prop::bool::weighted(0.2));
@@ -72,10 +73,11 @@ struct History {
     fixture: Fixture,
     folder: tempfile::TempDir,
     begun: Instant,
-    /// The rows that each volume must have. Only a command that names the volume takes any out.
+    /// The rows that each volume must contain. Only a command that names the volume removes any.
     written: BTreeMap<String, Rows>,
     backup: Option<(Bytes, Rows)>,
-    /// The volumes of restores that were cut off. The node may still complete those, so it keeps them even if they are empty.
+    /// The volumes of interrupted restores. The node may still complete those, so it keeps the volumes even if they are
+    /// empty.
     cut_off: BTreeSet<String>,
 }
 
@@ -96,7 +98,7 @@ impl History {
         History { fixture, folder, begun, written: BTreeMap::new(), backup: None, cut_off: BTreeSet::new() }
     }
 
-    /// The rows of each volume of the engine.
+    /// Returns the rows in each Docker volume.
     fn disk(&self) -> BTreeMap<String, Rows> {
         let rows = |directory: &str| {
             let files = std::fs::read_dir(directory).into_iter().flatten();
@@ -106,7 +108,7 @@ impl History {
         state.volumes.values().map(|volume| (volume.name.clone(), rows(&volume.mountpoint))).collect()
     }
 
-    /// The volumes that `volume list` shows, without or only with replaced content.
+    /// Returns the volumes that `volume list` shows: either the regular ones, or those with replaced content.
     async fn listed(&self, is_replaced: bool) -> Vec<String> {
         let volumes = self.fixture.runtime.volumes().await.unwrap().into_iter().map(|listed| listed.volume);
         volumes.filter(|volume| volume.replaced_at_ms().is_some() == is_replaced).map(|volume| volume.name).collect()
@@ -188,7 +190,7 @@ impl History {
         }
     }
 
-    /// The real engine deletes no volume that a container has.
+    /// Removes a volume unless a container mounts it, which Docker would reject.
     async fn remove(&mut self, name: &str) {
         let is_mounted = self
             .fixture
@@ -246,7 +248,7 @@ impl History {
         let end = [(Event::EndReplicas, 60_000), (Event::Tend, 1), (Event::Tend, 1)];
         for (step, (event, pause_ms)) in (1..).zip(events.into_iter().chain(end)) {
             self.happen(event, step).await;
-            // The real engine removes a helper when it ends.
+            // Docker removes a helper container when it exits.
             self.fixture.engine.state().containers.retain(|_, container| container.label(label::HELPER).is_empty());
             sleep(Duration::from_millis(pause_ms)).await;
             self.assert_nothing_is_lost(step);

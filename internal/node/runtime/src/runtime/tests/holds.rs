@@ -1,4 +1,4 @@
-//! Tests how the containers on a volume are stopped for a copy.
+//! Tests how the containers on a volume are stopped while it is copied.
 
 use std::sync::Mutex;
 
@@ -9,7 +9,7 @@ use super::*;
 
 pub(super) const VOLUME: &str = "jaco_shop_data";
 
-/// The service `web` and the run of a job are up, on one volume.
+/// Returns a fixture in which the service `web` and a job run on the same volume.
 pub(super) async fn with_job() -> Fixture {
     add_job(Fixture::new()).await
 }

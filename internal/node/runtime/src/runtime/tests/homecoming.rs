@@ -1,4 +1,4 @@
-//! Tests what becomes of the container of a global service when its node has been down.
+//! Tests what happens to the container of a global service after its node was down.
 
 use jaco_state::Transaction;
 use jaco_testkit::{deployed, ready_node};
@@ -41,7 +41,7 @@ fn applied(service: ServiceSpec, node: Node) -> Transaction {
     transaction
 }
 
-/// A node that has just become ready again, and finds its service and its own record like this.
+/// Returns a node that has just become ready again, and finds this service spec and node record.
 async fn returned_to(service: ServiceSpec, later_node: Node) -> Fixture {
     let fixture = Fixture::new();
     commit(&fixture, applied(global("image"), node()).put(replica(1)), SOON).await;

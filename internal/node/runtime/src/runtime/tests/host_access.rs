@@ -1,4 +1,4 @@
-//! Tests that a deployment gets no access to the node that only another deployment or an earlier revision had.
+//! Tests that a deployment cannot gain the host access of another deployment or an earlier revision.
 
 use super::*;
 
@@ -18,7 +18,7 @@ async fn nothing_is_shared_with_a_container_that_an_earlier_revision_left_behind
     fixture.bench.want(testing::deployment("shop", [("web", old.clone())]), 1, vec![desired.clone()]);
     fixture.running().await;
 
-    // The next revision has no bind any more, and a second service that takes over all mounts of the first one.
+    // The next revision drops the bind mount, and adds a second service with `volumes_from` on the first.
     let target = jaco_types::ServiceName::new("web").unwrap();
     side.container.volumes_from.push(jaco_types::VolumesFrom { service: target, read_only: false });
     let spec = testing::deployment("shop", [("web", web.clone()), ("side", side.clone())]);
@@ -91,7 +91,7 @@ async fn only_a_volume_with_the_label_has_a_deployment() {
     }
 }
 
-/// Wants one replica of a deployment whose service writes to a volume with this `name`.
+/// Schedules one replica of a deployment whose service writes to a volume with this `name`.
 fn want_with_volume(fixture: &Fixture, deployment: &str, name: &str) {
     let key = jaco_types::VolumeName::new("data").unwrap();
     let mut service = testing::service("image");
@@ -116,7 +116,7 @@ async fn placeholders_never_lead_two_deployments_to_one_volume() {
         ("db-{{ .Node.Hostname }}", "db-n1", "db-n1"),
         ("db-n{{ .Task.Slot }}", "db-{{ .Node.Hostname }}", "db-n1"),
     ] {
-        // Both replicas reach the node at the same moment, so either may be the one that makes the volume.
+        // Both replicas reach the node at the same time, so either may create the volume.
         let fixture = Fixture::new();
         want_with_volume(&fixture, "shop", of_shop);
         want_with_volume(&fixture, "blog", of_blog);

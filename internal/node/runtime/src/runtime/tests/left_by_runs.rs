@@ -1,4 +1,4 @@
-//! Tests what becomes of the data of a job's runs, and of containers that are no replica.
+//! Tests what happens to the data of job runs, and of containers that are not regular replicas.
 
 use jaco_state::Transaction;
 use jaco_types::{ClusterMeta, ReplicaDesired, ReplicaId, ReplicaIndex, ReplicaRole, VolumeCopy, label};
@@ -17,7 +17,7 @@ fn with_records(folder: &tempfile::TempDir) -> Fixture {
     fixture
 }
 
-/// Returns the volume that the container has had.
+/// Runs a container and removes it. Returns the name of its volume.
 async fn run(fixture: &Fixture, folder: &tempfile::TempDir, desired: ReplicaDesired, writes: bool) -> String {
     let id = desired.id.to_string();
     fixture.bench.want(testing::deployment("shop", [("job", testing::service("image"))]), 1, vec![desired]);

@@ -1,4 +1,4 @@
-//! Tests what stays known of a replica's failures when it runs again.
+//! Tests which of a replica's failures are still reported once it runs again.
 
 use jaco_types::{ClusterMeta, Mishaps, ReplicaDesired, ReplicaObserved};
 use tokio::time::sleep;

@@ -1,4 +1,4 @@
-//! Tests when the node reports itself as ready, also around an engine that is away.
+//! Tests when the node reports itself as ready, including around Docker outages.
 
 use super::*;
 
@@ -45,7 +45,7 @@ async fn a_node_that_was_away_is_not_ready_while_it_starts_a_replica_that_has_mo
     fixture.engine.come_back();
     tokio::time::sleep(Duration::from_secs(10)).await;
 
-    // The start is under way when the node learns what has happened without it.
+    // The start is still in progress when the node learns that the replica was rescheduled.
     fixture.bench.drop_replica("shop-web-0");
     let mut back = jaco_state::Transaction::new("test");
     back.put(NodeStatus { state: NodeState::Joining, ..status() });

@@ -1,4 +1,4 @@
-//! Tests that a pinned image is pulled and run by its digest, and which images are removed.
+//! Tests that a pinned image is pulled and run by digest, and which images the cleanup removes.
 
 use jaco_image_store::Cleanup;
 use jaco_types::DeploymentRevision;
@@ -92,7 +92,7 @@ async fn an_image_goes_with_its_last_revision_unless_somebody_else_has_brought_i
     let previewed = fixture.runtime.clean_up_images(Cleanup::Preview).await.unwrap();
     assert_eq!(names(&fixture), before);
     assert_eq!(fixture.runtime.clean_up_images(Cleanup::Routine).await.unwrap(), previewed);
-    // The third still has its container.
+    // The third image is still used by its container.
     assert_eq!(names(&fixture), ["app:latest", "app@sha256:2", "app@sha256:3", "image", "jaco.internal/app:sha256-3"]);
 }
 
@@ -112,7 +112,7 @@ async fn an_image_without_a_pin_stays_for_an_hour_and_for_good_once_its_name_is_
     assert_eq!(fixture.runtime.clean_up_images(Cleanup::Routine).await.unwrap(), ["ours:latest"]);
 }
 
-/// The registry has this image under `app:latest`. A pull of the tag brings it with its digest.
+/// Makes `app:latest` resolve to this digest in the registry, so that a pull of the tag returns it.
 fn tag_means(fixture: &Fixture, digest: &str) {
     let mut engine = fixture.engine.state();
     engine.pulls.insert("app".to_owned(), PullBehaviour::Succeeds);

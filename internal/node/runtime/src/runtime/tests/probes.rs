@@ -1,4 +1,4 @@
-//! Tests how the checks of a probe take a container in and out of routing, and restart it.
+//! Tests how probe checks add a container to routing, remove it, and restart it.
 
 use std::sync::Mutex;
 
@@ -29,7 +29,8 @@ fn probed(failing: &Failing, trial: Option<Trial>) -> Fixture {
     fixture
 }
 
-/// State, whether it gets traffic, and restarts, after these paths have failed for this long.
+/// Fails these paths for this long, and returns the replica's state, whether it receives traffic, and its restart
+/// count.
 async fn after(
     fixture: &Fixture,
     failing: &Failing,

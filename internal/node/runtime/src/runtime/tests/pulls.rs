@@ -1,4 +1,4 @@
-//! Tests pulls that hang, fail, or serve several replicas.
+//! Tests pulls that hang, fail, or are shared by several replicas.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! Tests that replicas with data wait on a node that was put back, and no others.
+//! Tests that only stateful replicas wait on a node that was restored from a snapshot.
 
 use jaco_state::Transaction;
 use jaco_types::{ErrorCode, Mount, NodeMark, Reschedule, ServiceSpec, VolumeName};
@@ -11,7 +11,7 @@ fn set_waiting(fixture: &Fixture, data_waits: bool) {
     fixture.bench.store.commit(Transaction::new("test").put(record).clone()).unwrap();
 }
 
-/// A node that was put back, with a replica that mounts a volume.
+/// Returns a node that was restored from a snapshot, with a replica that mounts a volume.
 fn put_back(read_only: bool, reschedule: Reschedule) -> Fixture {
     let fixture = Fixture::new();
     set_waiting(&fixture, true);

@@ -1,16 +1,16 @@
-//! Tests how long the content that a restore has replaced stays.
+//! Tests how long the content that a restore replaced is retained.
 
 use super::*;
 use crate::engine::Volume;
 use crate::files::layout::Location;
 use crate::files::ledger::{Ledger, Phase};
 
-/// By the wall clock it was replaced in 1970.
+/// According to its name, this content was replaced in 1970.
 const REPLACED: &str = "jaco-replaced-5000-3f9a1c3f9a1c";
 const CUT_OFF: &str = "jaco-replaced-6000-3f9a1c3f9a1c";
 const SIMILAR: &str = "jaco-replaced-5000-data";
 
-/// A daemon that has just started on this folder.
+/// Returns a daemon that has just started on this directory.
 async fn started(folder: &tempfile::TempDir, volumes: &[&str]) -> Fixture {
     let fixture = Fixture::with(|options| options.files.layout.files = folder.path().to_owned());
     for name in volumes.iter().map(|name| (*name).to_owned()) {
@@ -24,7 +24,7 @@ async fn started(folder: &tempfile::TempDir, volumes: &[&str]) -> Fixture {
     fixture
 }
 
-/// Returns the volumes that are left.
+/// Advances time by this many hours, and returns the remaining volumes.
 async fn run_for(fixture: &Fixture, hours: u64) -> Vec<String> {
     for _ in 0..hours {
         tokio::time::advance(Duration::from_hours(1)).await;

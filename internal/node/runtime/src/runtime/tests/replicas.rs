@@ -1,4 +1,4 @@
-//! Tests how a replica gets its container, what it waits for, and how it keeps the container.
+//! Tests how a replica's container is created and kept, and what it waits for.
 
 use super::*;
 
@@ -116,13 +116,13 @@ async fn a_failing_replica_starts_as_soon_as_its_dependency_runs_on_any_node() {
         fixture.engine.exit("shop-web-0", 1);
         fixture.until(|observed| observed.failures == failures).await;
     }
-    // The pause before the next attempt is 32 s now.
+    // The backoff before the next attempt is 32 s at this point.
     put(ReplicaState::Running);
     tokio::time::sleep(Duration::from_secs(2)).await;
     assert!(fixture.engine.state().containers.values().all(|container| container.is_up()));
 }
 
-/// Cannot open the spec until a test sets it.
+/// Cannot decrypt the spec until a test sets it.
 #[derive(Default)]
 struct LateKey(std::sync::Mutex<Option<Arc<jaco_types::DeploymentSpec>>>);
 

@@ -1,4 +1,4 @@
-//! Tests what the node writes to the store, and what it does not.
+//! Tests what the node does and does not write to the cluster state.
 
 use super::*;
 

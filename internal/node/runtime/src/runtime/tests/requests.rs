@@ -1,6 +1,7 @@
-//! Compares the requests that create containers and volumes with `requests.json`, field for field.
+//! Compares container and volume create requests with `requests.json`, field by field.
 //!
-//! An absent field and an empty one differ on old engines. The engine here is a small server on a socket of the test.
+//! Older Docker versions distinguish an absent field from an empty one. Docker is simulated by a small server on a
+//! temporary socket.
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
@@ -24,7 +25,7 @@ use crate::{Addressing, Layout, SandboxContainer, Tool, anonymous_volumes};
 const OLD: ApiVersion = ApiVersion(1, 41);
 const NEW: ApiVersion = ApiVersion(1, 50);
 
-/// A runtime on an engine that has SELinux and every image, creates everything and starts nothing.
+/// A runtime on a simulated Docker daemon that has SELinux and every image, creates everything, and starts nothing.
 struct Recorder {
     runtime: Runtime,
     bodies: Arc<Mutex<Vec<Value>>>,
@@ -57,14 +58,14 @@ impl Recorder {
         Recorder { runtime, bodies, _server: server, _folder: folder }
     }
 
-    /// Asserts that the requests since the last call are those that the file has under this name.
+    /// Asserts that the requests since the last call match those stored in the file under this name.
     fn assert_sent(&self, name: &str) {
         let sent = Value::from(std::mem::take(&mut *self.bodies.lock().unwrap()));
         let expected: Value = serde_json::from_str(include_str!("requests.json")).unwrap();
         assert!(sent == expected[name], "{name}: {sent:#}\ninstead of {:#}", expected[name]);
     }
 
-    /// Creates the container of a replica whose previous container had an anonymous volume at each of `earlier_paths`.
+    /// Creates a replica's container, whose predecessor had an anonymous volume at each of `earlier_paths`.
     async fn create(&self, container: ContainerSpec, addressing: &Addressing, api: ApiVersion, earlier_paths: &[&str]) {
         let plain = testing::service("image");
         let desired = testing::desired("shop", "web", &plain);
@@ -120,7 +121,7 @@ async fn answer(connection: UnixStream, recorded: &Mutex<Vec<Value>>) {
     connection.write_all(reply.as_bytes()).await.unwrap();
 }
 
-/// Takes out what differs between runs and machines: a helper's random name, and the libraries that only some hosts have.
+/// Removes what differs between runs and hosts: a helper's random name, and the libraries that only some hosts have.
 fn without_chance(mut body: Value) -> Value {
     if body["Hostname"].as_str().is_some_and(|name| name.starts_with("jaco-helper-")) {
         body["Hostname"] = json!("jaco-helper");
@@ -130,7 +131,8 @@ fn without_chance(mut body: Value) -> Value {
     body
 }
 
-/// The forms of fields that [`everything`] and [`the_rest`] lack, and that only a new engine takes.
+/// Returns a spec with the field variants that [`everything`] and [`the_rest`] lack, and that only a recent Docker
+/// version accepts.
 fn other_forms() -> ContainerSpec {
     let volume = |target: &str, subpath: Option<&str>| Mount::Volume {
         source: VolumeName::new("data").unwrap(),

@@ -1,4 +1,4 @@
-//! Tests when a container is taken out of routing.
+//! Tests when a container is removed from routing.
 
 use super::*;
 
@@ -41,7 +41,7 @@ async fn a_container_that_recovers_after_its_stop_signal_does_not_count_as_runni
     assert_eq!(fixture.bench.observed("shop-web-0").unwrap().restart_count, 1);
 }
 
-/// Records for each withdrawn container how many committed observations still routed requests to it.
+/// Records, for each withdrawn container, how many committed observations still routed requests to it.
 struct RecordingTraffic(Arc<MemoryStore>, std::sync::Mutex<Vec<(String, usize)>>);
 
 impl Traffic for RecordingTraffic {
@@ -55,7 +55,7 @@ impl Traffic for RecordingTraffic {
             })
             .count();
         self.1.lock().unwrap().push((container_id, routed));
-        // Requests in flight need this time.
+        // Simulate the time that in-flight requests take.
         Box::pin(tokio::time::sleep(Duration::from_secs(3)))
     }
 }
@@ -82,7 +82,7 @@ async fn a_container_is_out_of_routing_before_it_is_stopped() {
     fixture.want("next", 2);
     fixture.until(|observed| observed.generation == 2 && observed.outgoing.is_some()).await;
     fixture.running().await;
-    // The old container is out of routing, and still runs while requests are in flight.
+    // The old container is out of routing, but keeps running while requests are in flight.
     assert_eq!(fixture.engine.state().containers.values().filter(|container| container.is_up()).count(), 2);
     tokio::time::sleep(Duration::from_secs(5)).await;
     fixture.bench.drop_replica("shop-web-0");

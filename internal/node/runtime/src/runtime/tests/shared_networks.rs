@@ -1,4 +1,4 @@
-//! Tests the containers that share the network of another service.
+//! Tests containers that share the network namespace of another service.
 
 use super::*;
 
@@ -22,7 +22,7 @@ async fn a_container_that_shares_a_network_follows_its_target() {
     let web = fixture.bench.observed("shop-web-0").unwrap().container_id.unwrap();
     assert_eq!(before.shares, [web]);
 
-    // The target restarts. The network that the follower shares is gone, so the follower restarts as well, without a failure.
+    // The target restarts. Its network namespace is gone, so the sidecar restarts as well, without counting a failure.
     fixture.engine.exit("shop-web-0", 1);
     tokio::time::sleep(Duration::from_secs(20)).await;
     let after = side().unwrap();
@@ -31,7 +31,7 @@ async fn a_container_that_shares_a_network_follows_its_target() {
     let observed = fixture.bench.observed("shop-side-0").unwrap();
     assert_eq!((observed.state, observed.failures), (ReplicaState::Running, 0));
 
-    // The target is removed and made again, and so is the follower.
+    // The target is removed and recreated, and so is the sidecar.
     let name = "shop-web-0".to_owned();
     fixture.engine.remove(&name, &Default::default()).await.unwrap();
     fixture.engine.exit("shop-side-0", 0);

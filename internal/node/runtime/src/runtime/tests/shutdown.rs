@@ -1,4 +1,4 @@
-//! Tests how containers are stopped before the machine shuts down.
+//! Tests how containers are stopped before the host shuts down.
 
 use jaco_types::{Dependency, DependencyCondition, ReplicaDesired, ReplicaRole, RestartMode, ServiceName, ServiceSpec};
 

@@ -1,11 +1,11 @@
-//! Tests what the runtime tells the part that stores logs.
+//! Tests the runtime's calls to the log store.
 
 use jaco_types::LoggedContainer;
 use tokio::sync::Semaphore;
 
 use super::*;
 
-/// Reads a log to its end when it is let.
+/// Finishes reading a log only when the test allows it.
 struct SlowLogs {
     followed: std::sync::Mutex<Vec<LoggedContainer>>,
     ends: Semaphore,
@@ -41,7 +41,7 @@ async fn a_container_serves_the_revisions_that_keep_it_and_is_removed_after_its_
     assert_eq!(followed().await, []);
 }
 
-/// Counts the readings to the end, each of which takes a moment.
+/// Counts the calls to `read_to_end`, each of which takes a moment.
 #[derive(Default)]
 struct CountedEnds(std::sync::Mutex<u32>);
 

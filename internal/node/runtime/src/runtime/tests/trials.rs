@@ -1,4 +1,4 @@
-//! Tests that a trial passes on facts, and not by the clock.
+//! Tests that health verification passes only on evidence, and not merely because time has passed.
 
 use std::sync::Mutex;
 
@@ -9,7 +9,8 @@ use tokio::time::sleep;
 use super::*;
 use crate::engine::ProcessState;
 
-/// Revision 1 runs, and revision 2 has just begun its trial of 10 s. Routes lead to `ports`.
+/// Returns a fixture in which revision 1 is running and revision 2 has just begun 10 s of health verification. Routes
+/// forward to `ports`.
 async fn on_trial(fixture: Fixture, ports: &[u16], has_health_check: bool) -> Fixture {
     fixture.want("image", 1);
     fixture.running().await;
@@ -34,7 +35,7 @@ async fn on_trial(fixture: Fixture, ports: &[u16], has_health_check: bool) -> Fi
     fixture
 }
 
-/// The state of the trial, and whether the old container still runs.
+/// Returns the verification state, and whether the old container is still running.
 fn standing(fixture: &Fixture) -> (Option<TrialState>, bool) {
     let has_old = fixture.engine.state().containers.values().any(|old| old.image == "image" && old.is_up());
     (fixture.bench.observed("shop-web-0").unwrap().trial, has_old)
@@ -90,7 +91,7 @@ async fn an_engine_that_cannot_describe_the_container_keeps_the_trial_open() {
     assert_eq!(standing(&fixture), (None, false));
 }
 
-/// A node on whose containers only the listed ports accept connections.
+/// Returns a node whose containers accept connections only on the listed ports.
 fn with_open_ports() -> (Fixture, Arc<Mutex<Vec<u16>>>) {
     let open = Arc::new(Mutex::new(Vec::new()));
     let listed = Arc::clone(&open);

@@ -1,4 +1,4 @@
-//! Tests that anonymous volumes get records, outlive their containers, and are found again by the records alone.
+//! Tests that anonymous volumes are recorded, outlive their containers, and are found again through the records alone.
 
 use jaco_state::Transaction;
 use jaco_types::{ClusterMeta, VolumeCopy};
@@ -42,7 +42,7 @@ fn mounted(fixture: &Fixture) -> Vec<String> {
     fixture.engine.state().containers.values().flat_map(|container| container.anonymous.values().cloned()).collect()
 }
 
-/// The name of each record, and whether it has a writer.
+/// Returns the name of each record, and whether it has a writer.
 fn records(fixture: &Fixture) -> Vec<(String, bool)> {
     fixture.bench.store.view().list::<VolumeCopy>().map(|copy| (copy.name(), !copy.writers.is_empty())).collect()
 }
@@ -57,7 +57,7 @@ async fn an_anonymous_volume_is_attached_again_after_its_replica_or_its_containe
     run(&fixture, "image", 2).await;
     assert_eq!(mounted(&fixture), first);
 
-    // As `docker container prune` does it.
+    // Remove the container as `docker container prune` does.
     fixture.engine.remove("shop-web-0", &first.iter().cloned().collect()).await.unwrap();
     sleep(Duration::from_secs(60)).await;
     assert_eq!(mounted(&fixture), first);
@@ -141,7 +141,7 @@ async fn the_removal_of_an_empty_volume_gives_way_to_a_container_that_was_made_d
     fixture.engine.state().helper = Some(helpers::below(folder.path().to_owned()));
     fixture.engine.state().image_volumes.insert("image".to_owned(), vec!["/data".to_owned()]);
     run(&fixture, "image", 1).await;
-    // The look knows neither of the container nor of its replica. Its start would wait for the volume's lock.
+    // The measurement knows about neither the container nor its replica, whose start would wait for the volume's lock.
     fixture.tasks.shutdown().await;
     fixture.bench.drop_replica("shop-web-0");
     let begun = tokio::time::Instant::now();

@@ -1,4 +1,4 @@
-//! Sends every field of a container's spec to a real engine, and compares them with its description of the container.
+//! Sends every field of a container spec to a real Docker daemon, and compares each with the inspected container.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ use crate::testing::full_specs::{everything, sibling, the_rest};
 
 type Row = (&'static str, &'static str, Value);
 
-/// Rows of: field of the first container, place in the engine's description, expected value.
+/// Returns the expectations for the first container: spec field, JSON pointer into the inspection, and value.
 fn table(lab: &Lab) -> Vec<Row> {
     vec![
         ("image", "/Config/Image", json!(lab.image)),
@@ -74,7 +74,7 @@ fn table(lab: &Lab) -> Vec<Row> {
     ]
 }
 
-/// Checks of fields whose order or names the engine chooses.
+/// Checks the fields whose order or names Docker chooses.
 fn loose(found: &Value, lab: &Lab, sibling: &str) -> Vec<(&'static str, bool)> {
     let has = |place: &str, value: Value| {
         found.pointer(place).and_then(Value::as_array).is_some_and(|list| list.contains(&value))
@@ -93,9 +93,9 @@ fn loose(found: &Value, lab: &Lab, sibling: &str) -> Vec<(&'static str, bool)> {
     };
     vec![
         ("environment", has("/Config/Env", json!("A=1")) && has("/Config/Env", json!("B=x=y $Z"))),
-        // With the host's pid namespace the engine adds an option of its own.
+        // With the host PID namespace, Docker adds an option of its own.
         ("security_opt", has("/HostConfig/SecurityOpt", json!("no-new-privileges:true"))),
-        // Newer engines write the names with their prefix.
+        // Newer Docker versions add the `CAP_` prefix.
         ("cap_add", has("/HostConfig/CapAdd", json!("NET_ADMIN")) || has("/HostConfig/CapAdd", json!("CAP_NET_ADMIN"))),
         ("cap_drop", has("/HostConfig/CapDrop", json!("MKNOD")) || has("/HostConfig/CapDrop", json!("CAP_MKNOD"))),
         (
@@ -186,7 +186,7 @@ async fn every_field_reaches_the_engine() {
     let (found, left_out, first) = make(spec.clone(), false).await;
     assert_eq!(left_out, ["annotations", "healthcheck.start_interval"]);
     let mut wrong = Vec::new();
-    // The resolver answers `links`, so the engine does not get them.
+    // JACO's DNS resolves `links`, so they are not sent to Docker.
     let mut seen: Vec<&str> = vec!["annotations", "links", "platform", "mounts"];
     for (field, place, wanted) in table(&lab) {
         if found.pointer(place) != Some(&wanted) {
@@ -205,7 +205,8 @@ async fn every_field_reaches_the_engine() {
     for field in fields.as_object().unwrap().keys() {
         assert!(seen.contains(&field.as_str()), "{field} has no row");
     }
-    // The same container is started, to check that the engine accepts all values together. It has no GPU, since the machine may have none.
+    // Start the same container, to check that Docker accepts all values together. Omit the GPU, since the host may have
+    // none.
     let anonymous =
         found["Mounts"].as_array().unwrap().iter().find(|mount| mount["Destination"] == "/anonymous").unwrap();
     let anonymous = anonymous["Name"].as_str().unwrap();
@@ -238,7 +239,7 @@ async fn every_field_reaches_the_engine() {
     ] {
         assert_eq!(found.pointer(place), Some(&wanted), "{field} at {place}");
     }
-    // Started without full privileges: a machine that lacks a privilege itself cannot start a container with all of them.
+    // Start it unprivileged, because a host that lacks a capability itself cannot start a privileged container.
     lab.engine.remove(&last, &Default::default()).await.unwrap();
     let (found, _, _) = make(ContainerSpec { privileged: false, ..the_rest(&lab.image) }, true).await;
     assert_eq!(found["State"]["Running"], true);
