@@ -1,7 +1,7 @@
-//! Has each node of a cluster install a release, one after the other and the leader last.
+//! Upgrades the nodes of a cluster one at a time, with the leader last.
 //!
-//! Each node judges its own upgrade and goes back by itself, so this may be interrupted and begun again: a node that has the release
-//! already answers at once.
+//! Each node checks its own upgrade and rolls back on its own, so a cluster upgrade can be interrupted and restarted: a
+//! node that already runs the release responds immediately.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -15,21 +15,21 @@ use jaco_types::{ErrorCode, UpgradeState, UserError};
 use crate::error::ClusterError;
 use crate::status::works;
 
-/// Longest wait for all nodes to be ready.
+/// How long to wait for all nodes to be ready.
 const SETTLE: Duration = Duration::from_secs(15);
 const PAUSE: Duration = Duration::from_millis(500);
 const READ_LIMIT: Duration = Duration::from_secs(10);
 const WRITE_LIMIT: Duration = Duration::from_secs(30);
 
-/// The calls of the API that the upgrade of a cluster makes.
+/// The API calls that a cluster upgrade makes.
 pub trait Cluster {
-    /// The nodes and the leader.
+    /// Returns the nodes and the leader.
     fn members(&self) -> impl Future<Output = Result<ClusterStatusResponse, UserError>>;
 
     /// Asks a node to upgrade itself.
     fn request(&self, request: RequestUpgradeRequest) -> impl Future<Output = Result<(), UserError>>;
 
-    /// The latest upgrade of any node.
+    /// Returns the latest upgrade of any node.
     fn latest_upgrade(&self) -> impl Future<Output = Result<Option<Upgrade>, UserError>>;
 }
 
@@ -47,25 +47,26 @@ impl Cluster for Client {
     }
 }
 
-/// The upgrade of all nodes. Call [`ClusterUpgrade::upgrade`] for each [`ClusterUpgrade::next_node`].
+/// A rolling upgrade of all nodes. Call [`ClusterUpgrade::upgrade`] for each [`ClusterUpgrade::next_node`].
 pub struct ClusterUpgrade<'a, C> {
     cluster: &'a C,
     url: &'a str,
     allow_downgrade: bool,
-    /// The nodes that have the release.
+    /// The nodes that already run the release.
     done: BTreeSet<String>,
 }
 
 impl<'a, C: Cluster> ClusterUpgrade<'a, C> {
-    /// `url` names the folder of the release, or its tarball.
+    /// Creates a cluster upgrade. `url` points to the release directory or to its tarball.
     pub fn new(cluster: &'a C, url: &'a str, allow_downgrade: bool) -> Self {
         ClusterUpgrade { cluster, url, allow_downgrade, done: BTreeSet::new() }
     }
 
-    /// Waits until all nodes work, and names the next one to upgrade. The leader comes last, so that the cluster needs one election only.
+    /// Waits until all nodes are ready, and returns the next one to upgrade. The leader comes last, so that the cluster
+    /// needs only one election.
     ///
     /// # Errors
-    /// Those of [`until_all_work`].
+    /// See [`until_all_work`].
     pub async fn next_node(&self) -> Result<Option<String>, ClusterError> {
         let members = until_all_work(self.cluster, SETTLE).await?;
         let is_leader = |hostname: &String| members.leader.as_ref() == Some(hostname);
@@ -73,7 +74,7 @@ impl<'a, C: Cluster> ClusterUpgrade<'a, C> {
         Ok(left.min_by_key(|hostname| (is_leader(hostname), *hostname)).cloned())
     }
 
-    /// Asks a node to upgrade itself, and waits for its report. `on_wait` is called before each pause.
+    /// Asks a node to upgrade itself, and waits for its result. Calls `on_wait` before each poll interval.
     ///
     /// # Errors
     /// [`ClusterError::AtNode`].
@@ -111,7 +112,7 @@ impl<'a, C: Cluster> ClusterUpgrade<'a, C> {
             let upgrade = match self.cluster.latest_upgrade().await {
                 Ok(Some(upgrade)) if upgrade.id == id => upgrade,
                 Ok(Some(_) | None) => return Err(ClusterError::Superseded),
-                // The node that answers is restarted too, when it has its turn.
+                // The node that serves these calls also restarts when it is upgraded.
                 Err(error) if error.code.retryable() || error.code == ErrorCode::Internal => continue,
                 Err(error) => return Err(error.into()),
             };
@@ -131,10 +132,10 @@ fn reported_failure(outcome: UpgradeOutcome) -> UserError {
     UserError::new(ErrorCode::parse(&outcome.code).unwrap_or(ErrorCode::UpgradeFailed), outcome.message)
 }
 
-/// Waits until every node works. With one node away already, the restart of another could cost the majority.
+/// Waits until every node is ready. If one node is already unavailable, restarting another could break the quorum.
 ///
 /// # Errors
-/// [`ClusterError::NotReady`] after `patience`; [`ClusterError::NoCluster`]; those of the call.
+/// [`ClusterError::NotReady`] after `timeout`, [`ClusterError::NoCluster`], or the error of the API call.
 pub async fn until_all_work(cluster: &impl Cluster, patience: Duration) -> Result<ClusterStatusResponse, ClusterError> {
     let deadline = Deadline::after(patience);
     loop {

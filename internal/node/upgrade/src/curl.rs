@@ -1,4 +1,4 @@
-//! Downloads with `curl`, which knows the proxies and the certificate authorities of this machine (docs/adr/0021).
+//! Downloads files with `curl`, which uses the host's proxies and CA certificates (docs/adr/0021).
 
 use std::process::Stdio;
 
@@ -9,7 +9,7 @@ use tokio::process::Command;
 use crate::error::DownloadError;
 use crate::machine::Download;
 
-/// The `curl` of the search path. It speaks HTTPS only, also after a redirect.
+/// The `curl` on `PATH`, restricted to HTTPS, including after redirects.
 #[derive(Debug, Clone, Copy)]
 pub struct Curl;
 
@@ -22,7 +22,7 @@ impl Download for Curl {
     }
 }
 
-/// Stops reading after `largest` bytes, so that a server cannot fill the memory.
+/// Stops reading after `max_bytes`, so that a server cannot exhaust memory.
 async fn read_output(mut curl: Command, largest: u64) -> Result<Vec<u8>, DownloadError> {
     curl.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true);
     let mut child = curl.spawn().map_err(DownloadError::NoCurl)?;
@@ -44,7 +44,7 @@ async fn read_output(mut curl: Command, largest: u64) -> Result<Vec<u8>, Downloa
 mod tests {
     use super::*;
 
-    /// Reads at most four bytes from a shell script in place of `curl`.
+    /// Reads at most four bytes from a shell script that stands in for `curl`.
     async fn output_of(script: &str) -> Result<Vec<u8>, String> {
         let mut shell = Command::new("sh");
         shell.args(["-c", script]);

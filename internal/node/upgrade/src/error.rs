@@ -1,6 +1,6 @@
-//! Says why an upgrade fails, and gives each failure its code.
+//! Defines upgrade errors and maps each to its error code.
 //!
-//! Each text tells the operator in which state the node is left.
+//! Each message tells the operator what state the node is left in.
 
 use std::io;
 use std::path::PathBuf;
@@ -9,7 +9,7 @@ use std::time::Duration;
 use jaco_types::{ErrorCode, UserError, size_text};
 use thiserror::Error;
 
-/// Why the upgrade of this node has failed.
+/// Why the upgrade of this node failed.
 #[derive(Debug, Error)]
 pub(crate) enum UpgradeError {
     #[error(transparent)]
@@ -20,13 +20,13 @@ pub(crate) enum UpgradeError {
     Download { url: String, reason: DownloadError },
     #[error("{0}; nothing was changed")]
     Version(#[from] VersionError),
-    /// `way_back` is the version that runs again.
+    /// `rollback` holds the version that is running again.
     #[error(
         "{version} does not work: {reason}. {}; `journalctl -u jaco` on that node shows more",
         after_way_back(.way_back)
     )]
     Probation { version: String, reason: Box<ProbationError>, way_back: Box<Result<String, WayBackError>> },
-    /// The URL is invalid, or the daemon has refused a call.
+    /// The URL is invalid, or the daemon rejected a call.
     #[error(transparent)]
     Refused(#[from] UserError),
 }
@@ -54,12 +54,12 @@ pub(crate) enum InstallationError {
     Packaged { package_manager: &'static str },
     #[error("{} does not run: {cause}", .program.display())]
     DoesNotRun { program: PathBuf, cause: io::Error },
-    /// A file could not be read or written before the first one was replaced.
+    /// A file could not be read or written before any file was replaced.
     #[error("{0}; nothing was changed")]
     Preparation(io::Error),
     #[error("{version} does not run on this node, or refuses its configuration: {cause}; nothing was changed")]
     Unfit { version: String, cause: io::Error },
-    /// A rename has failed, perhaps after others.
+    /// A rename failed, possibly after others succeeded.
     #[error("{cause}; {}", after_files_way_back(.way_back))]
     Replacement { cause: io::Error, way_back: io::Result<()> },
     #[error("{program} could not install {package}: {cause}; jacod was not restarted")]
@@ -96,7 +96,7 @@ pub(crate) enum VerificationError {
     WrongDigest { name: String },
 }
 
-/// Why a file of a release has not arrived.
+/// Why a release file could not be downloaded.
 #[derive(Debug, Error)]
 pub enum DownloadError {
     /// `curl` cannot be started.
@@ -108,10 +108,10 @@ pub enum DownloadError {
     /// The output of `curl` cannot be read.
     #[error(transparent)]
     Pipe(#[from] io::Error),
-    /// The transfer has failed. The text is the first line that `curl` has written about it.
+    /// The transfer failed. Contains the first line of `curl`'s error output.
     #[error("{0}")]
     Transfer(String),
-    /// The file has more than this number of bytes.
+    /// The file exceeds this number of bytes.
     #[error("it is larger than {}", size_text(*.0))]
     TooLarge(u64),
     /// The deadline has passed.
@@ -119,7 +119,7 @@ pub enum DownloadError {
     TooSlow,
 }
 
-/// Why the node may not go from its version to a release.
+/// Why the node may not switch from its version to a release.
 #[derive(Debug, PartialEq, Eq, Error)]
 pub(crate) enum VersionError {
     #[error("{to} supports feature level {supported}, and cannot read this cluster's state of level {stored}")]
@@ -132,10 +132,10 @@ pub(crate) enum VersionError {
     SkipsMinorVersion { from: String, to: String, major: u64, next_minor: u64 },
 }
 
-/// Why a new daemon has not passed its probation.
+/// Why a new daemon failed the post-upgrade health check.
 #[derive(Debug, Error)]
 pub(crate) enum ProbationError {
-    /// The installed program does not even report its version.
+    /// The installed binary cannot even report its version.
     #[error(transparent)]
     Program(InstallationError),
     #[error(transparent)]
@@ -146,15 +146,15 @@ pub(crate) enum ProbationError {
     TimedOut { limit: Duration, shortfall: Shortfall },
 }
 
-/// The daemon's process has ended, or has not started.
+/// The daemon exited or failed to start.
 #[derive(Debug, Error)]
 #[error("{}", .reason.as_deref().unwrap_or("its process has ended"))]
 pub(crate) struct Ended {
-    /// The reason that the daemon has left with systemd.
+    /// The reason that the daemon reported to systemd.
     pub(crate) reason: Option<String>,
 }
 
-/// The last fault of a daemon that runs, but does not work.
+/// The latest failure of a daemon that is running but unhealthy.
 #[derive(Debug, Error)]
 pub(crate) enum Shortfall {
     #[error("it does not answer")]
@@ -165,7 +165,7 @@ pub(crate) enum Shortfall {
     FailedCall(UserError),
 }
 
-/// Why the previous daemon does not run again.
+/// Why the rollback to the previous daemon failed.
 #[derive(Debug, Error)]
 pub(crate) enum WayBackError {
     #[error(transparent)]
@@ -176,33 +176,33 @@ pub(crate) enum WayBackError {
     FailedCall(UserError),
 }
 
-/// Why the upgrade of a cluster stops.
+/// Why a cluster upgrade stopped.
 #[derive(Debug, Error)]
 pub enum ClusterError {
-    /// The node that answers is no member.
+    /// The responding node is not a cluster member.
     #[error("this node belongs to no cluster; `jaco self-upgrade` upgrades a single node")]
     NoCluster,
-    /// A node is away, and the restart of another could cost the majority.
+    /// A node is unavailable, so restarting another could break the quorum.
     #[error("{hostname} is not ready, so no further node is upgraded; repair or remove it, and run this again")]
     NotReady {
-        /// The node that is away.
+        /// The unavailable node.
         hostname: String,
     },
-    /// The cluster's record is that of another upgrade.
+    /// The cluster's upgrade record belongs to a different upgrade.
     #[error("another upgrade has begun; see `jaco node list`")]
     Superseded,
-    /// The node has not reported before the deadline.
+    /// The node did not report a result before the deadline.
     #[error("its upgrade has not ended yet, and goes on; run this again later")]
     TimedOut,
-    /// A call has failed, or the node has reported this as the end of its upgrade.
+    /// A call failed, or the node reported this error as the result of its upgrade.
     #[error(transparent)]
     Reported(#[from] UserError),
-    /// One of the above has happened in the upgrade of a node.
+    /// One of the errors above occurred while upgrading a node.
     #[error("{hostname}: {cause}")]
     AtNode {
         /// The node.
         hostname: String,
-        /// Whether no node was upgraded before it.
+        /// Whether no node was upgraded before this one.
         is_first: bool,
         /// The failure.
         cause: Box<ClusterError>,

@@ -1,4 +1,4 @@
-//! Replaces the installed programs and units by those of a tarball, and brings the previous ones back.
+//! Replaces the installed binaries and systemd units with those from a tarball, and restores the previous ones.
 
 use std::ffi::OsStr;
 use std::fs::{self, File, TryLockError};
@@ -16,24 +16,24 @@ use crate::machine::Programs;
 use crate::release::VerifiedFile;
 use crate::staging::{Staged, rename_durably, staged_path};
 
-/// The directory of the programs in the tarball's units.
+/// The binary directory that the tarball's units refer to.
 const TARBALL_BIN: &str = "/usr/local/bin/";
 /// How long `jacod` may take to print its version or its configuration.
 const QUESTION_LIMIT: Duration = Duration::from_secs(20);
 
-/// The programs of this node, locked against other upgrades.
+/// This node's installed binaries, locked against other upgrades.
 pub(crate) struct Installation<'a> {
     pub(crate) layout: &'a Layout,
     _lock: File,
 }
 
-/// Whether the installed programs are a way back.
+/// Whether the installed binaries are a safe rollback target.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Installed {
-    /// The daemon runs them, or is stopped.
+    /// The daemon is running them, or is stopped.
     InUse,
-    /// Another version runs, or the daemon does not answer, or it has failed. An earlier upgrade may have been cut off before the end of
-    /// its probation, and its `.prev` files are then the way back.
+    /// A different version is running, or the daemon is unresponsive or has failed. An earlier upgrade may have been
+    /// interrupted before its health check finished, in which case its `.prev` files are the rollback target.
     Unproven,
 }
 
@@ -48,19 +48,19 @@ impl<'a> Installation<'a> {
         }
     }
 
-    /// The version of the installed `jacod`, which need not be the one that runs.
+    /// Returns the version of the installed `jacod`, which may differ from the running version.
     pub(crate) async fn version(&self, programs: &impl Programs) -> Result<String, InstallationError> {
         let program = self.layout.daemon();
         let version = ask(programs, &program, "--version").await;
         version.map_err(|cause| InstallationError::DoesNotRun { program, cause })
     }
 
-    /// The version of `jacod.prev`; `None` if that is missing or does not run.
+    /// Returns the version of `jacod.prev`, or `None` if it is missing or cannot run.
     pub(crate) async fn previous_version(&self, programs: &impl Programs) -> Option<String> {
         ask(programs, &previous_path(&self.layout.daemon()), "--version").await.ok()
     }
 
-    /// Replaces programs and units by those in the tarball of `version`.
+    /// Replaces the binaries and units with those in the tarball for `version`.
     pub(crate) async fn replace(
         &self,
         tarball: &VerifiedFile,
@@ -72,7 +72,7 @@ impl<'a> Installation<'a> {
             self.go_back().map_err(InstallationError::Preparation)?;
         }
         let mut staged = self.stage(tarball).map_err(InstallationError::Preparation)?;
-        // The daemon's files tell a later upgrade how far this one has got.
+        // A later upgrade determines from the daemon's files how far this one got.
         staged.put_last("jacod");
         if let Err(cause) = ask(programs, &staged_path(&self.layout.daemon()), "config").await {
             return Err(InstallationError::Unfit { version: version.to_owned(), cause });
@@ -91,7 +91,7 @@ impl<'a> Installation<'a> {
         Ok(())
     }
 
-    /// Whether files of two releases may be in place, which must not become the way back.
+    /// Returns whether files from two releases may be installed. Such a mix must not become the rollback target.
     fn was_cut_off_between_renames(&self) -> bool {
         let daemon = self.layout.daemon();
         let awaits_rename = staged_path(&daemon).exists();
@@ -114,7 +114,7 @@ impl<'a> Installation<'a> {
         Ok(staged)
     }
 
-    /// Replaces man pages and completions. They have no `.prev`, so this comes after the probation.
+    /// Replaces man pages and shell completions. They have no `.prev` files, so this runs after the health check.
     pub(crate) fn replace_documents(&self, tarball: &VerifiedFile) -> io::Result<()> {
         let prefix = self.layout.programs.with_file_name("");
         let mut staged = Staged::default();
@@ -127,7 +127,7 @@ impl<'a> Installation<'a> {
         staged.put_in_place()
     }
 
-    /// Puts the `.prev` files of the programs and of our units in place.
+    /// Restores the `.prev` files of the binaries and of JACO's units.
     pub(crate) fn go_back(&self) -> io::Result<()> {
         let programs = ["jacod.prev", "jaco.prev"].map(|name| self.layout.programs.join(name));
         let all_units = fs::read_dir(&self.layout.units)?.flatten().map(|entry| entry.path());
@@ -151,14 +151,14 @@ fn is_same_file(one: &Path, other: &Path) -> bool {
     one.dev() == other.dev() && one.ino() == other.ino()
 }
 
-/// The directory also has the units of other software.
+/// The directory also contains the units of other software.
 fn is_our_previous_unit(path: &Path) -> bool {
     let is_previous = path.extension() == Some(OsStr::new("prev"));
     let is_ours = path.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(b"jaco"));
     is_previous && is_ours
 }
 
-/// Makes the file at `place` its own `.prev`. A file that is new in the release gets none.
+/// Hard-links the file at `target` to its `.prev` path. A file that is new in the release gets no `.prev` file.
 fn keep_previous(place: &Path) -> io::Result<()> {
     let previous = previous_path(place);
     fs::remove_file(&previous).ok();
@@ -168,19 +168,20 @@ fn keep_previous(place: &Path) -> io::Result<()> {
     fs::hard_link(place, &previous).map_err(at_path(&previous))
 }
 
-/// Renames a second link, so that the `.prev` file stays: the scripts of a package know an upgrade by it.
+/// Renames a second hard link, so that the `.prev` file remains: package scripts use it to detect an upgrade.
 fn bring_back(previous: &Path) -> io::Result<()> {
     let place = previous.with_extension("");
     let link = previous.with_extension("back");
     fs::remove_file(&link).ok();
     fs::hard_link(previous, &link).map_err(at_path(previous))?;
     rename_durably(&link, &place)?;
-    // A rename between two links of one file leaves both.
+    // Renaming one hard link over another link to the same file leaves both in place.
     fs::remove_file(&link).ok();
     Ok(())
 }
 
-/// Visits the regular files of a tarball, each with its path below the top folder. Links and paths with `..` are left out.
+/// Visits the regular files in a tarball, each with its path relative to the top-level directory. Skips links and paths
+/// that contain `..`.
 fn for_each_file(
     tarball: &VerifiedFile,
     mut visit: impl FnMut(&Path, &mut dyn Read) -> io::Result<()>,

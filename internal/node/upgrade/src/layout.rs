@@ -1,4 +1,4 @@
-//! Finds the files that an upgrade reads and replaces.
+//! Locates the files that an upgrade reads and replaces.
 
 use std::path::{Path, PathBuf};
 
@@ -6,26 +6,27 @@ use jaco_types::UserError;
 
 use crate::error::InstallationError;
 
-/// The places of a node's files.
+/// The locations of a node's files.
 #[derive(Debug, Clone)]
 pub struct Layout {
-    /// The directory of `jaco` and `jacod`.
+    /// The directory that contains `jaco` and `jacod`.
     pub(crate) programs: PathBuf,
-    /// The directory of their units.
+    /// The directory that contains their systemd units.
     pub(crate) units: PathBuf,
-    /// Only root can open this file. Every user could lock the directory of the programs.
+    /// The lock file, which only root can open. Any user could lock the binary directory.
     pub(crate) lock: PathBuf,
-    /// The key for releases that an operator builds, or a new key after the old one was lost. It replaces the built-in one.
+    /// The key file that overrides the built-in key, for releases that an operator builds or after the old key was
+    /// lost.
     pub(crate) key_file: PathBuf,
-    /// The directory in which a package waits for its package manager.
+    /// The directory in which a downloaded package is saved for the package manager.
     pub(crate) temporary: PathBuf,
 }
 
 impl Layout {
-    /// The layout of this machine, whose programs are in the given directory.
+    /// Returns this host's layout, given the directory that contains the binaries.
     ///
     /// # Errors
-    /// `usage` if `jacod` is not there; `permission_denied` unless this process is root's.
+    /// `usage` if `jacod` is not in that directory; `permission_denied` unless this process runs as root.
     pub fn of_this_node(programs: &Path) -> Result<Layout, UserError> {
         let programs = programs.canonicalize().map_err(|_| InstallationError::NotInstalled)?;
         if !programs.join("jacod").is_file() {
@@ -48,7 +49,7 @@ impl Layout {
     }
 }
 
-/// systemd looks for units only in these two places, wherever the programs are.
+/// systemd looks for units only in these two directories, regardless of where the binaries are.
 fn units_of(programs: &Path) -> &'static str {
     if programs == Path::new("/usr/bin") { "/usr/lib/systemd/system" } else { "/usr/local/lib/systemd/system" }
 }

@@ -1,70 +1,73 @@
-//! Upgrades the programs of a node, and goes back if the new daemon does not work.
+//! Upgrades a node's binaries, and rolls back if the new daemon fails.
 //!
-//! The daemon can neither replace its own programs nor watch its successor, so `jaco` does both, as root (docs/adr/0021).
+//! The daemon can neither replace its own binaries nor monitor its successor, so `jaco` does both, as root
+//! (docs/adr/0021).
 //!
-//! | command | run by | calls |
+//! | Command | Run by | Calls |
 //! |---|---|---|
-//! | `self-upgrade` | an operator on the node | [`install`] |
-//! | `upgrade-helper` | systemd, when the cluster has requested an upgrade of this node | [`install`] |
-//! | `upgrade-restart` | the script of a package that has replaced the programs itself | [`restart_after_package`] |
-//! | `cluster upgrade` | an operator anywhere | [`ClusterUpgrade`], which makes that request of one node after the other |
+//! | `self-upgrade` | An operator on the node | [`install`] |
+//! | `upgrade-helper` | systemd, when the cluster requests an upgrade of this node | [`install`] |
+//! | `upgrade-restart` | A package script, after the package has replaced the binaries | [`restart_after_package`] |
+//! | `cluster upgrade` | An operator anywhere | [`ClusterUpgrade`], which requests the upgrade of one node at a time |
 //!
-//! # The steps
+//! # Steps
 //!
 //! ```text
-//! lock → verify the signature → check the versions → download, verify the digest → take the turn
-//!      → write `.new` files → try `jacod.new config` → link `.prev` files → rename → restart → probation
+//! lock files → verify signature → check versions → download, verify digest → acquire upgrade lock
+//!      → write `.new` files → run `jacod.new config` → link `.prev` files → rename → restart → health check
 //!                                                                                                │
-//!                     report, give the turn back ← replace the man pages ←────────── passed ─────┤
-//!                     report, give the turn back ← restart ← link `.prev` back ←──── failed ─────┘
+//!                 report, release upgrade lock ← replace man pages ←────────────── passed ───────┤
+//!                 report, release upgrade lock ← restart ← restore `.prev` files ← failed ───────┘
 //! ```
 //!
-//! The *turn* is the cluster's lock on upgrades. A requested upgrade takes it first, and renews it at the step above. If the programs
-//! belong to a package, the package manager takes the steps from "write" to "rename". A daemon that systemd does not run is not
-//! started, so it has neither turn nor probation.
+//! The *upgrade lock* is cluster-wide. A requested upgrade acquires it first, and renews it at the step shown above. If
+//! the binaries belong to a package, the package manager performs the steps from "write" to "rename". A daemon that
+//! systemd is not running is not started, so it needs neither the upgrade lock nor a health check.
 //!
-//! In its *probation* the new daemon has 60 s to work for 5 s without a break: as the same process, with the installed version, and
-//! as a ready node if its predecessor was one.
+//! In the *post-upgrade health check*, the new daemon has 60 s to stay healthy for 5 s without interruption: as the
+//! same process, with the installed version, and as a ready node if its predecessor was ready.
 //!
 //! # Invariants
 //!
-//! - Nothing of a release is written before its signature and digest are checked, and it waits in memory until then. Otherwise the
-//!   server of the release, or an admin of the cluster who names one, could run code as root.
-//! - Version and feature level come from the signed comment, and a downgrade must be asked for. An old release has a good signature
-//!   for ever, so a server could offer one with a known fault.
-//! - A release that supports less than the cluster's feature level is refused: it could not read the store.
-//! - One node has the turn at a time, because two restarts at once may cost the majority. A node goes on without it only if its daemon
-//!   is stopped or silent, if its cluster has no turns, with `--force` when the cluster cannot answer, or when a package has waited
-//!   in vain.
-//! - The previous programs and units stay as hard links with the ending `.prev`, so going back copies nothing to a disk that may be
-//!   full. While the daemon is silent, has failed, or runs another version than the installed one, existing `.prev` files stay.
-//!   Otherwise the way back would lead to untried programs.
-//! - From the first written file on, Ctrl-C, SIGTERM and a lost terminal are ignored. Otherwise untried programs would stay.
+//! - A release stays in memory, and nothing is written, until its signature and digest are verified. Otherwise the
+//!   release server, or a cluster admin who specifies one, could run code as root.
+//! - The version and the feature level come from the signed comment, and a downgrade must be explicitly allowed. An old
+//!   release's signature stays valid forever, so a server could offer a release with a known bug.
+//! - A release that does not support the cluster's feature level is rejected, because it could not read the cluster
+//!   state.
+//! - Only one node holds the upgrade lock at a time, because two simultaneous restarts may break the quorum. A node
+//!   proceeds without the lock only if its daemon is stopped or unresponsive, if its cluster does not support the lock,
+//!   with `--force` when the cluster cannot respond, or when a package has timed out waiting for it.
+//! - The previous binaries and units are kept as hard links with the extension `.prev`, so a rollback copies nothing to
+//!   a disk that may be full. Existing `.prev` files are kept while the daemon is unresponsive, has failed, or runs a
+//!   version other than the installed one. Otherwise a rollback would restore untested binaries.
+//! - Once the first file is written, Ctrl-C, SIGTERM and SIGHUP are ignored. Otherwise untested binaries would stay
+//!   installed.
 //!
 //! # If the process is killed, or the power fails
 //!
-//! | when | what is left | the next upgrade to that release |
+//! | When | What remains | What the next upgrade to that release does |
 //! |---|---|---|
-//! | before the first rename | the old programs, and perhaps `.new` files | overwrites the `.new` files |
-//! | between two renames | some new files, and the old `jacod`, which is renamed last | brings the `.prev` files back, and installs again |
-//! | before the restart | new programs; without a reboot the old daemon runs on | keeps the `.prev` files, installs again, and restarts |
-//! | in the probation | new programs; nothing goes back by itself | does nothing if the new daemon answers; else as in the row above |
+//! | Before the first rename | The old binaries, and possibly `.new` files | Overwrites the `.new` files |
+//! | Between two renames | Some new files, and the old `jacod`, which is renamed last | Restores the `.prev` files and reinstalls |
+//! | Before the restart | The new binaries; the old daemon keeps running until a reboot | Keeps the `.prev` files, reinstalls and restarts |
+//! | During the health check | The new binaries; there is no automatic rollback | Nothing if the new daemon responds; otherwise as in the row above |
 //!
-//! The lock ends with the process. The leader ends a turn that is not given back after 10 minutes.
+//! The file lock is released when the process exits. The leader releases an abandoned upgrade lock after 10 minutes.
 //!
-//! # Files
+//! # Modules
 //!
-//! | file | job |
+//! | Module | Responsibility |
 //! |---|---|
-//! | `upgrader` | takes the steps in their order, and holds the turn |
-//! | `release`, `curl` | download a release, and check its signature and digests |
-//! | `rules` | decides whether the node may go from its version to the release |
-//! | `layout`, `installation`, `staging` | find, lock and replace the files, and bring the previous ones back |
-//! | `package` | leaves the files of a package to its package manager |
-//! | `status`, `probation` | ask the daemon how it is, restart it, and judge it |
-//! | `cluster` | upgrades all nodes, the leader last |
-//! | `machine` | the traits behind which systemd, the daemon, other programs, the download and the terminal are |
-//! | `error` | every failure, with its text and its code |
+//! | `upgrader` | Runs the steps in order and holds the upgrade lock |
+//! | `release`, `curl` | Download a release and verify its signature and digests |
+//! | `rules` | Decides whether the node may switch from its version to the release |
+//! | `layout`, `installation`, `staging` | Locate, lock and replace the files, and restore the previous ones |
+//! | `package` | Delegates a package's files to its package manager |
+//! | `status`, `health_check` | Query the daemon's status, restart it, and check its health |
+//! | `cluster` | Upgrades all nodes, the leader last |
+//! | `machine` | Traits that abstract systemd, the daemon, external commands, downloads and the terminal |
+//! | `error` | All errors, with their messages and codes |
 
 mod cluster;
 mod curl;

@@ -1,4 +1,5 @@
-//! Names what an upgrade needs of its machine besides files. `jaco` supplies the real things, and the tests supply fakes.
+//! Defines what an upgrade needs from its host besides files. `jaco` supplies the real implementations, and tests
+//! supply fakes.
 
 use std::io;
 use std::process::Command;
@@ -18,37 +19,37 @@ pub trait Machine: Systemd + Daemon + Programs + Console {}
 
 impl<T: Systemd + Daemon + Programs + Console> Machine for T {}
 
-/// The service manager, as far as it concerns [`UNIT`].
+/// The service manager operations on [`UNIT`].
 pub trait Systemd {
-    /// A property of the unit, such as `ActiveState`; empty if systemd does not answer.
+    /// Returns a unit property, such as `ActiveState`, or an empty string if systemd does not respond.
     fn unit_property(&self, name: &str) -> impl Future<Output = String>;
 
-    /// Has systemd read the files of all units again.
+    /// Reloads all unit files.
     fn reload_units(&self) -> impl Future<Output = io::Result<()>>;
 
-    /// Restarts the unit, and waits at most `limit` for it to be up. A stop and a start would not do: they close the sockets that
-    /// systemd holds for the daemon.
+    /// Restarts the unit, and waits at most `timeout` for it to come up. A separate stop and start would close the
+    /// sockets that systemd holds for the daemon.
     fn restart_unit(&self, limit: Duration) -> impl Future<Output = io::Result<()>>;
 
     /// Sends SIGKILL to the unit's main process.
     fn kill_unit(&self) -> impl Future<Output = io::Result<()>>;
 }
 
-/// The daemon of this node. Each call makes a new connection, because the daemon may have been restarted since the last.
+/// This node's daemon. Each call opens a new connection, because the daemon may have restarted since the previous call.
 pub trait Daemon {
-    /// Its answers about its node and about its cluster. Each of the two may take `limit`.
+    /// Returns the node status and the cluster status. `timeout` applies to each of the two calls.
     fn status(
         &self,
         limit: Duration,
     ) -> impl Future<Output = Result<(NodeStatusResponse, ClusterStatusResponse), UserError>>;
 
-    /// Takes or renews the cluster's turn for the upgrade with this id.
+    /// Acquires or renews the cluster's upgrade lock for the upgrade with this ID.
     ///
     /// # Errors
-    /// `conflict` while another node has the turn; those of a cluster without a majority.
+    /// `conflict` while another node holds the lock; the errors of a cluster without a quorum.
     fn take_turn(&self, id: u64, limit: Duration) -> impl Future<Output = Result<(), UserError>>;
 
-    /// Reports the outcome of the upgrade with this id, which ends its turn.
+    /// Reports the outcome of the upgrade with this ID, which releases the upgrade lock.
     fn end_turn(
         &self,
         id: u64,
@@ -57,31 +58,31 @@ pub trait Daemon {
     ) -> impl Future<Output = Result<(), UserError>>;
 }
 
-/// Runs other programs.
+/// Runs external commands.
 pub trait Programs {
-    /// The trimmed standard output of a program that succeeds within `limit`.
+    /// Returns the trimmed standard output of a command that succeeds within `timeout`.
     fn output(&self, command: Command, limit: Duration) -> impl Future<Output = io::Result<String>>;
 
-    /// Runs a package manager, and tells the scripts of the package to leave the daemon's restart to this process. Their own restart
-    /// would fail, because this process holds the lock.
+    /// Runs a package manager, and instructs the package scripts to leave the daemon restart to this process. Their own
+    /// restart would fail, because this process holds the file lock.
     fn run_package_manager(&self, command: Command, limit: Duration) -> impl Future<Output = io::Result<()>>;
 }
 
-/// The terminal or the journal of the process that upgrades.
+/// The terminal or journal of the upgrading process.
 pub trait Console {
     /// Reports a step.
     fn note(&self, text: &str);
 
-    /// Reports a fault that does not stop the upgrade.
+    /// Reports a problem that does not stop the upgrade.
     fn warn(&self, text: &str);
 
-    /// Lets the process go on to its end after Ctrl-C, SIGTERM or a lost terminal.
+    /// Lets the process run to completion despite Ctrl-C, SIGTERM or SIGHUP.
     fn ignore_signals(&self);
 }
 
-/// Fetches the files of a release. Its answers are not trusted.
+/// Fetches release files. Its responses are untrusted.
 pub trait Download {
-    /// The content at `url`, if it has at most `largest` bytes and arrives before the deadline.
+    /// Returns the content at `url`, if it is at most `max_bytes` long and arrives before the deadline.
     fn fetch(
         &self,
         url: &str,

@@ -1,4 +1,4 @@
-//! Finds the package manager that owns the programs, and has it install the package of a release.
+//! Finds the package manager that owns the binaries, and uses it to install a release's package.
 
 use std::io::Write;
 use std::process::Command;
@@ -12,7 +12,7 @@ use crate::release::VerifiedFile;
 const QUESTION_LIMIT: Duration = Duration::from_secs(20);
 const INSTALL_LIMIT: Duration = Duration::from_secs(240);
 
-/// The owner of the installed programs.
+/// The package manager that owns the installed binaries.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum PackageManager {
     Dpkg,
@@ -20,7 +20,7 @@ pub(crate) enum PackageManager {
 }
 
 impl PackageManager {
-    /// `None` if the programs came from a tarball or from source.
+    /// Returns `None` if the binaries were installed from a tarball or from source.
     pub(crate) async fn owner(layout: &Layout, programs: &impl Programs) -> Option<PackageManager> {
         for manager in [PackageManager::Dpkg, PackageManager::Rpm] {
             let (program, flag) = match manager {
@@ -36,7 +36,7 @@ impl PackageManager {
         None
     }
 
-    /// Its name in the details of an error.
+    /// Returns the name used in error details.
     pub(crate) fn as_str(self) -> &'static str {
         match self {
             PackageManager::Dpkg => "dpkg",
@@ -44,7 +44,7 @@ impl PackageManager {
         }
     }
 
-    /// The name of the package for this machine.
+    /// Returns the package file name for this host's architecture.
     pub(crate) fn package(self, version: &str) -> String {
         match (self, std::env::consts::ARCH) {
             (PackageManager::Dpkg, "aarch64") => format!("jaco_{version}_arm64.deb"),

@@ -1,4 +1,4 @@
-//! Restarts the daemon through systemd, and judges whether it works.
+//! Restarts the daemon through systemd and runs the post-upgrade health check.
 
 use std::io;
 use std::time::Duration;
@@ -10,11 +10,11 @@ use crate::error::{Ended, ProbationError, Shortfall, WayBackError};
 use crate::machine::{Machine, Systemd, UNIT};
 use crate::status::DaemonStatus;
 
-/// Time in which the new daemon must have passed its probation, and in which the old one must run again after a way back.
-/// `TimeoutStopSec` of `jaco-upgrade.service` and `FINISH_WITHIN` of the control plane must leave room for both.
+/// How long the new daemon has to pass the health check, and how long the old one has to start again after a rollback.
+/// `TimeoutStopSec` of `jaco-upgrade.service` and the control plane's `FINISH_WITHIN` must allow for both.
 const LIMIT: Duration = Duration::from_secs(60);
-/// Time for which it must work without a break. The store still has the state that its predecessor reported, and the leader needs 3 s to
-/// notice a silence.
+/// How long the daemon must stay healthy without interruption. The cluster state still holds the status that its
+/// predecessor reported, and the leader needs 3 s to detect missed heartbeats.
 const STEADY: Duration = Duration::from_secs(5);
 const PAUSE: Duration = Duration::from_millis(250);
 
@@ -22,7 +22,7 @@ const PAUSE: Duration = Duration::from_millis(250);
 pub(crate) struct Probation<'a> {
     /// The version that it must report.
     pub(crate) version: &'a str,
-    /// Whether its node must be ready. A release is not blamed for a node that was not ready before.
+    /// Whether the node must be ready. A release is not blamed for a node that was not ready before the upgrade.
     pub(crate) must_be_ready: bool,
 }
 
@@ -34,12 +34,12 @@ impl Probation<'_> {
         if let Ok(judged) = judged {
             return judged;
         }
-        // A daemon that hangs would also hold up its own stop.
+        // A hung daemon would also block its own shutdown.
         machine.kill_unit().await.ok();
         Err(ProbationError::TimedOut { limit: LIMIT, shortfall })
     }
 
-    /// Goes on for as long as the daemon runs without working, and keeps its latest fault in `shortfall`.
+    /// Keeps polling while the daemon is running but unhealthy, and stores its latest failure in `last_failure`.
     async fn restart_and_watch(&self, machine: &impl Machine, shortfall: &mut Shortfall) -> Result<(), ProbationError> {
         if restart(machine).await.is_err() {
             return Err(ProbationError::Ended(why_ended(machine).await));
@@ -59,7 +59,7 @@ impl Probation<'_> {
         Ok(())
     }
 
-    /// A fault that may pass is a shortfall; one that cannot is an error.
+    /// Returns a failure that may be transient as `Some`, and a permanent one as an error.
     async fn find_shortfall(&self, machine: &impl Machine) -> Result<Option<Shortfall>, ProbationError> {
         let daemon = match DaemonStatus::ask(machine).await {
             Ok(daemon) => daemon,
@@ -75,9 +75,9 @@ impl Probation<'_> {
     }
 }
 
-/// Starts the daemon whose files have come back. Returns the version that it reports.
+/// Starts the daemon after its files were restored. Returns the version that it reports.
 pub(crate) async fn restart_previous(machine: &impl Machine) -> Result<String, WayBackError> {
-    // The first try may meet a start of the broken daemon that systemd has begun by itself.
+    // The first attempt may collide with systemd's automatic restart of the broken daemon.
     if restart(machine).await.is_err() && restart(machine).await.is_err() {
         return Err(WayBackError::Ended(why_ended(machine).await));
     }

@@ -1,7 +1,7 @@
-//! Downloads the files of a release into memory, and checks their signature and digests.
+//! Downloads release files into memory and verifies their signature and digests.
 //!
-//! A release is a folder with `SHA256SUMS`, `SHA256SUMS.minisig` and the files that the first lists. The signature's trusted comment is
-//! `jaco <version> feature-level <number>`.
+//! A release is a directory that contains `SHA256SUMS`, `SHA256SUMS.minisig` and the files listed in `SHA256SUMS`. The
+//! signature's trusted comment is `jaco <version> feature-level <number>`.
 
 use std::io::ErrorKind;
 use std::path::Path;
@@ -14,12 +14,12 @@ use sha2::{Digest, Sha256};
 use crate::error::{UpgradeError, VerificationError};
 use crate::machine::Download;
 
-/// The key of the release that this program belongs to. A build from source has none.
+/// The public key of the release that this binary belongs to. A build from source has none.
 const BUILT_IN_KEY: Option<&str> = option_env!("JACO_RELEASE_KEY");
 const LARGEST_LIST: u64 = 64 << 10;
 const LARGEST_FILE: u64 = 256 << 20;
 
-/// A release whose list of digests has a good signature.
+/// A release whose digest list has a valid signature.
 #[derive(Debug)]
 pub(crate) struct Release {
     pub(crate) label: Label,
@@ -28,7 +28,7 @@ pub(crate) struct Release {
     digests: String,
 }
 
-/// The facts in the signed comment of a release.
+/// The metadata in a release's signed comment.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Label {
     pub(crate) version: String,
@@ -36,14 +36,15 @@ pub(crate) struct Label {
     pub(crate) feature_level: u32,
 }
 
-/// A file of a release that has its signed digest. Only [`Release::download`] makes one, and only such a file can be installed.
+/// A release file that matches its signed digest. Only [`Release::download`] creates one, and only such a file can be
+/// installed.
 pub(crate) struct VerifiedFile {
     name: String,
     content: Vec<u8>,
 }
 
 impl Release {
-    /// `url` names the folder, or the tarball in it.
+    /// Fetches and verifies the digest list. `url` points to the release directory or to the tarball in it.
     pub(crate) async fn open(
         url: &str,
         key_file: &Path,
@@ -76,7 +77,7 @@ impl Release {
         Ok(Release { label, folder: folder.to_owned(), digests: String::from_utf8_lossy(digests).into_owned() })
     }
 
-    /// The name of the tarball for this machine.
+    /// Returns the tarball name for this host's architecture.
     pub(crate) fn tarball(&self) -> String {
         format!("jaco-{}-linux-{}.tar.gz", self.label.version, std::env::consts::ARCH)
     }
@@ -121,8 +122,8 @@ impl VerifiedFile {
     }
 }
 
-/// The key in `file`, or the built-in one if there is no such file. A file that cannot be used is an error: the operator may have put
-/// it there because the built-in key must not be trusted.
+/// Returns the key in `file`, or the built-in key if the file does not exist. An unusable file is an error, because the
+/// operator may have created it to stop trusting the built-in key.
 fn trusted_key(file: &Path, built_in: Option<&str>) -> Result<PublicKey, VerificationError> {
     let file = file.to_owned();
     match std::fs::read_to_string(&file) {

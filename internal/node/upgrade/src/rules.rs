@@ -1,23 +1,25 @@
-//! Decides whether a node may go from its version to a release. Pure.
+//! Decides whether a node may switch from its version to a release. Pure.
 
 use jaco_types::parse_version;
 
 use crate::error::VersionError;
 use crate::release::Label;
 
-/// The feature level of the state that the node has stored. A release must support it.
+/// The feature level of the node's stored state, which a release must support.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum StoredLevel {
-    /// The daemon has reported the level of its cluster.
+    /// The daemon reported its cluster's feature level.
     Known(u32),
-    /// The daemon is stopped, is silent, or has no cluster. A newer release reads whatever is stored; an older one may not.
+    /// The daemon is stopped, unresponsive, or not in a cluster. A newer release can read whatever is stored, but an
+    /// older one may not.
     Unknown,
-    /// The level is unknown, but the operator has passed `--force` and the daemon will be restarted. Its probation then shows whether
-    /// the release can read the state.
+    /// The level is unknown, but the operator passed `--force` and the daemon will be restarted. The health check then
+    /// shows whether the release can read the state.
     LetProbationDecide,
 }
 
-/// Refuses a release that could not read the node's state, is older without leave, or could not work with the other nodes.
+/// Rejects a release that cannot read the node's state, is a downgrade that was not allowed, or is incompatible with
+/// the other nodes.
 pub(crate) fn check(
     from: &str,
     stored: StoredLevel,
@@ -34,7 +36,7 @@ pub(crate) fn check(
     let Some(old @ (old_major, old_minor, _)) = parse_version(&from) else { return Ok(()) };
     let Some(new @ (new_major, new_minor, _)) = parse_version(&to) else { return Ok(()) };
     let is_downgrade = new < old;
-    // An old release has a good signature for ever, so a server could offer one with a known fault.
+    // An old release's signature stays valid forever, so a server could offer a release with a known bug.
     if is_downgrade && !allow_downgrade {
         return Err(VersionError::Downgrade { from, to });
     }

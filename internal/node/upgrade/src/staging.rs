@@ -1,4 +1,5 @@
-//! Replaces a set of files in two steps: all are written beside their places, and only then renamed. So a full disk changes nothing.
+//! Replaces a set of files in two steps, so that a full disk changes nothing: all files are written next to their
+//! targets, and only then renamed.
 
 use std::fs::{self, File, Permissions};
 use std::io::{self, Read};
@@ -7,7 +8,8 @@ use std::path::{Path, PathBuf};
 
 use jaco_file_copy::at_path;
 
-/// New files beside their places, under the ending `.new`. Those that have not been renamed are removed when this is dropped.
+/// New files staged next to their targets with the extension `.new`. Dropping this removes the files that have not been
+/// renamed.
 #[derive(Default)]
 pub(crate) struct Staged {
     places: Vec<PathBuf>,
@@ -16,12 +18,12 @@ pub(crate) struct Staged {
 impl Staged {
     pub(crate) fn add(&mut self, place: PathBuf, mode: u32, content: &mut dyn Read) -> io::Result<()> {
         let new = staged_path(&place);
-        // Noted first, so that a file that is half written is removed too.
+        // Record the target first, so that a partially written file is removed too.
         self.places.push(place);
         write(&new, mode, content).map_err(at_path(&new))
     }
 
-    /// The paths that the files will have.
+    /// Returns the final paths of the files.
     pub(crate) fn places(&self) -> &[PathBuf] {
         &self.places
     }
@@ -31,7 +33,7 @@ impl Staged {
         self.places.sort_by_key(|place| place.ends_with(name));
     }
 
-    /// Stops at the first rename that fails.
+    /// Renames the files to their targets, stopping at the first failure.
     pub(crate) fn put_in_place(self) -> io::Result<()> {
         self.places.iter().try_for_each(|place| rename_durably(&staged_path(place), place))
     }
@@ -45,7 +47,7 @@ impl Drop for Staged {
     }
 }
 
-/// The path under which the new file for `place` waits.
+/// Returns the staging path for `target`.
 pub(crate) fn staged_path(place: &Path) -> PathBuf {
     place.with_added_extension("new")
 }
@@ -58,7 +60,7 @@ fn write(path: &Path, mode: u32, content: &mut dyn Read) -> io::Result<()> {
     file.sync_all()
 }
 
-/// Also syncs the directory, so that a power cut keeps the order of several renames.
+/// Renames a file and syncs its directory, so that the order of several renames survives a power failure.
 pub(crate) fn rename_durably(from: &Path, to: &Path) -> io::Result<()> {
     fs::rename(from, to).and_then(|()| File::open(to.with_file_name(""))?.sync_all()).map_err(at_path(from))
 }

@@ -1,4 +1,4 @@
-//! Asks this node's daemon for its version, and whether it works.
+//! Queries this node's daemon for its version and readiness.
 
 use std::time::Duration;
 
@@ -9,16 +9,16 @@ use jaco_types::UserError;
 use crate::machine::Daemon;
 
 const CALL_LIMIT: Duration = Duration::from_secs(5);
-/// Time for which a failed question is repeated, and the pause before each repetition.
+/// How long a failed query is retried, and the delay before each retry.
 const PATIENCE: Duration = Duration::from_secs(5);
 const PAUSE: Duration = Duration::from_millis(250);
 
-/// The answers of this node's daemon about itself.
+/// The status that this node's daemon reports about itself.
 pub(crate) struct DaemonStatus {
     pub(crate) version: String,
-    /// That of its cluster, if it has one.
+    /// The cluster's feature level, if the node is in a cluster.
     pub(crate) feature_level: Option<u32>,
-    /// It has a majority, and the cluster lists it with this version as a node that works.
+    /// Whether the cluster has a quorum and lists the node as operational with this version.
     pub(crate) is_ready: bool,
 }
 
@@ -28,7 +28,7 @@ impl DaemonStatus {
         Ok(DaemonStatus::new(own, &cluster))
     }
 
-    /// Gives a daemon that is just starting the time to answer.
+    /// Retries the query, to give a starting daemon time to respond.
     pub(crate) async fn ask_patiently(daemon: &impl Daemon) -> Result<DaemonStatus, UserError> {
         let deadline = Deadline::after(PATIENCE);
         loop {
@@ -41,8 +41,8 @@ impl DaemonStatus {
     }
 
     fn new(own: NodeStatusResponse, cluster: &ClusterStatusResponse) -> DaemonStatus {
-        // The leader writes the version into the node's record, and so shows that it hears this very daemon.
-        // No record has the name of a machine that was renamed after its join.
+        // The leader writes the version to the node's record, which proves that it receives heartbeats from this very
+        // daemon. No record matches the hostname of a host that was renamed after joining.
         let mut own_records = cluster.nodes.iter().filter(|node| node.hostname == own.hostname);
         let is_heard = own_records.all(|node| node.version == own.version);
         DaemonStatus {
@@ -53,7 +53,7 @@ impl DaemonStatus {
     }
 }
 
-/// Whether a node in this state is heard and runs its containers.
+/// Returns whether a node in this state sends heartbeats and runs its containers.
 pub(crate) fn works(state: NodeState) -> bool {
     match state {
         NodeState::Ready | NodeState::Draining | NodeState::DrainTimeout => true,

@@ -1,4 +1,4 @@
-//! Runs whole upgrades against a fake machine, with real files in a temporary directory and a paused clock.
+//! Runs complete upgrades against a fake host, with real files in a temporary directory and a paused clock.
 
 mod cluster;
 mod files;

@@ -1,4 +1,4 @@
-//! Takes the steps of one node's upgrade in their order, and holds the cluster's turn meanwhile.
+//! Runs the steps of one node's upgrade in order, while holding the cluster's upgrade lock.
 
 use std::time::Duration;
 
@@ -16,60 +16,60 @@ use crate::release::{Release, VerifiedFile};
 use crate::rules::{self, StoredLevel};
 use crate::status::DaemonStatus;
 
-/// Deadline of a call that takes or ends the turn.
+/// The timeout for a call that acquires or releases the upgrade lock.
 const CALL_LIMIT: Duration = Duration::from_secs(20);
-/// Longest wait of a package for a majority, which the restart of another node may cost for a moment.
+/// How long a package upgrade waits for a quorum, which another node's restart may briefly break.
 const MAJORITY_LIMIT: Duration = Duration::from_secs(90);
 const TURN_PAUSE: Duration = Duration::from_secs(1);
 
 /// The release to install, and how.
 #[derive(Debug, Clone, Copy)]
 pub struct Request<'a> {
-    /// The folder of the release, or its tarball.
+    /// The URL of the release directory or of its tarball.
     pub url: &'a str,
-    /// The release may be older than the node's.
+    /// Whether the release may be older than the node's version.
     pub allow_downgrade: bool,
-    /// The treatment of programs that belong to a package manager.
+    /// How to handle binaries that belong to a package.
     pub on_package: OnPackage,
-    /// Go on if the cluster can neither give the turn nor report its feature level.
+    /// Whether to proceed if the cluster can neither grant the upgrade lock nor report its feature level.
     pub without_majority: bool,
-    /// Time for all downloads together.
+    /// The total timeout for all downloads.
     pub download_limit: Duration,
-    /// The id of the cluster's request for this upgrade, if there is one. The turn is then taken first, so that the cluster learns of
-    /// every failure.
+    /// The ID of the cluster's request for this upgrade, if any. The upgrade lock is then acquired first, so that every
+    /// failure is reported to the cluster.
     pub requested_as: Option<u64>,
 }
 
-/// The treatment of programs that belong to a package manager.
+/// How to handle binaries that belong to a package.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum OnPackage {
-    /// The upgrade is refused.
+    /// The upgrade is rejected.
     Refuse,
     /// The package manager installs the release's package.
     InstallPackage,
-    /// The files are replaced behind its back.
+    /// The files are replaced, bypassing the package manager.
     Overwrite,
 }
 
-/// How far an upgrade has got.
+/// How far an upgrade got.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Outcome {
-    /// The version that ran before, or else the one that was installed; empty if it is not known.
+    /// The previously running version, or else the previously installed one. Empty if unknown.
     pub from: String,
-    /// The version of the release; empty if it is not known.
+    /// The release version. Empty if unknown.
     pub to: String,
-    /// The daemon was restarted with the release.
+    /// Whether the daemon was restarted with the release.
     pub restarted: bool,
-    /// The release has failed its probation, and the previous daemon runs again.
+    /// Whether the release failed the health check and the previous daemon is running again.
     pub rolled_back: bool,
 }
 
-/// Downloads, checks and installs a release, and restarts the daemon if systemd runs it.
+/// Downloads, verifies and installs a release, and restarts the daemon if systemd is running it.
 ///
 /// # Errors
-/// `conflict` while this node or another is being upgraded, and for the programs of a package; `unreachable` for a download;
-/// `upgrade_verification_failed`; `version_incompatible`; `upgrade_failed`; those of a cluster without a majority. Once the upgrade has
-/// begun, their details are the fields of the [`Outcome`].
+/// `conflict` while this or another node is being upgraded, or if the binaries belong to a package; `unreachable` if a
+/// download fails; `upgrade_verification_failed`; `version_incompatible`; `upgrade_failed`; the errors of a cluster
+/// without a quorum. Once the upgrade has started, the error details contain the fields of the [`Outcome`].
 pub async fn install(
     request: &Request<'_>,
     layout: &Layout,
@@ -84,13 +84,13 @@ pub async fn install(
     upgrader.finish(ended).await
 }
 
-/// Restarts the daemon after a package has replaced the programs, and goes back if it does not work.
+/// Restarts the daemon after a package has replaced the binaries, and rolls back if the daemon fails.
 ///
-/// Servers that upgrade at the same hour of the night take turns. A package manager must not hang for ever, so after `turn_limit` the
-/// daemon is restarted without the turn.
+/// The upgrade lock serializes servers that upgrade automatically at the same hour. A package manager must not hang
+/// forever, so after `lock_timeout` the daemon is restarted without the lock.
 ///
 /// # Errors
-/// `conflict` while another program upgrades this node; `upgrade_failed`.
+/// `conflict` while another process is upgrading this node; `upgrade_failed`.
 pub async fn restart_after_package(
     turn_limit: Duration,
     layout: &Layout,
@@ -105,30 +105,30 @@ pub async fn restart_after_package(
     upgrader.finish(ended).await
 }
 
-/// One upgrade of this node. It holds the lock of the installation.
+/// One upgrade of this node. Holds the installation's file lock.
 struct Upgrader<'a, M> {
     machine: &'a M,
     installation: Installation<'a>,
     before: Before,
-    /// The id of the upgrade, while this node has the cluster's turn.
+    /// The upgrade ID, while this node holds the cluster's upgrade lock.
     turn: Option<u64>,
     outcome: Outcome,
 }
 
-/// The daemon before the upgrade.
+/// The state of the daemon before the upgrade.
 enum Before {
-    /// systemd does not run it.
+    /// systemd is not running the daemon.
     Stopped,
-    /// It has ended with a fault, and systemd has given it up.
+    /// The daemon failed, and systemd has stopped restarting it.
     Failed,
-    /// systemd runs it, or tries to, but it does not answer.
+    /// systemd is running or starting the daemon, but it does not respond.
     Silent,
     Answering(DaemonStatus),
 }
 
 impl Before {
     async fn find(machine: &impl Machine) -> Before {
-        // A question to a stopped daemon would start it.
+        // Querying a stopped daemon would start it.
         match machine.unit_property("ActiveState").await.as_str() {
             "active" | "activating" => {}
             "failed" => return Before::Failed,
@@ -214,17 +214,17 @@ impl<'a, M: Machine> Upgrader<'a, M> {
         }
     }
 
-    /// Finds the versions of an upgrade whose files a package has replaced already.
+    /// Determines the old and new versions after a package has replaced the files.
     async fn find_package_versions(&mut self) {
         if self.before.status().is_none() {
             self.outcome.from = self.installation.previous_version(self.machine).await.unwrap_or_default();
         }
-        // The package has brought this program too, so its version stands in for that of a `jacod` that does not run.
+        // The package also installed this binary, so its version stands in for that of a `jacod` that cannot run.
         let installed = self.installation.version(self.machine).await;
         self.outcome.to = installed.unwrap_or_else(|_| env!("CARGO_PKG_VERSION").to_owned());
     }
 
-    /// The package manager that must install the release; `None` if the files come from the tarball.
+    /// Returns the package manager that must install the release, or `None` if the files come from the tarball.
     async fn package_manager(&self, on_package: OnPackage) -> Result<Option<PackageManager>, InstallationError> {
         let Some(owner) = PackageManager::owner(self.installation.layout, self.machine).await else { return Ok(None) };
         match on_package {
@@ -242,7 +242,7 @@ impl<'a, M: Machine> Upgrader<'a, M> {
     ) -> Result<(), UpgradeError> {
         if let Err(error) = manager.install(package, self.installation.layout, self.machine).await {
             let is_untouched = self.installation.version(self.machine).await.is_ok_and(|found| found == version_before);
-            // Untried programs must not stay for the next boot.
+            // Untested binaries must not stay installed for the next boot.
             if !is_untouched {
                 self.installation.go_back().ok();
             }
@@ -265,7 +265,8 @@ impl<'a, M: Machine> Upgrader<'a, M> {
         Ok(())
     }
 
-    /// Restarts the daemon with the installed programs, and watches it. If it does not work, the `.prev` files come back.
+    /// Restarts the daemon with the installed binaries and checks its health. Rolls back to the `.prev` files if the
+    /// check fails.
     async fn restart(&mut self) -> Result<(), UpgradeError> {
         self.machine.ignore_signals();
         if self.before.is_stopped() {
@@ -289,13 +290,14 @@ impl<'a, M: Machine> Upgrader<'a, M> {
         Probation { version: &self.outcome.to, must_be_ready: was_ready }.run(self.machine).await
     }
 
-    /// Returns the version that runs again.
+    /// Returns the version that is running after the rollback.
     async fn go_back(&self) -> Result<String, WayBackError> {
         self.installation.go_back().map_err(WayBackError::Files)?;
         probation::restart_previous(self.machine).await
     }
 
-    /// Takes the cluster's turn, or renews it. Does nothing if the daemon has not answered, or its cluster has no turns.
+    /// Acquires or renews the cluster's upgrade lock. Does nothing if the daemon did not respond, or if its cluster
+    /// does not support the lock.
     async fn take_turn(&mut self, id: u64) -> Result<(), UserError> {
         let has_turns = self.before.feature_level().is_some_and(|level| level >= ClusterMeta::UPGRADES_LEVEL);
         if !has_turns {
@@ -304,21 +306,21 @@ impl<'a, M: Machine> Upgrader<'a, M> {
         let id = self.turn.unwrap_or(id);
         self.machine.take_turn(id, CALL_LIMIT).await?;
         self.turn = Some(id);
-        // The wait for the turn may have been long.
+        // Refresh the status, because the wait for the lock may have been long.
         if let Ok(daemon) = DaemonStatus::ask(self.machine).await {
             self.before = Before::Answering(daemon);
         }
         Ok(())
     }
 
-    /// `without_majority` excuses a cluster that cannot answer, but never takes the turn from another node.
+    /// `without_quorum` tolerates a cluster that cannot respond, but never takes the lock from another node.
     async fn require_turn(&mut self, without_majority: bool) -> Result<(), UserError> {
         let Err(error) = self.take_turn(rand::random()).await else { return Ok(()) };
         let another_node_has_it = error.code == ErrorCode::Conflict;
         if another_node_has_it || !without_majority {
             return Err(error);
         }
-        // A release may be the very thing that brings the majority back.
+        // The release may be exactly what restores the quorum.
         warn_of_missing_turn(self.machine, &error);
         Ok(())
     }
@@ -344,7 +346,7 @@ impl<'a, M: Machine> Upgrader<'a, M> {
         Ok(())
     }
 
-    /// Reports the end to the cluster, which gives the turn back.
+    /// Reports the outcome to the cluster, which releases the upgrade lock.
     async fn finish(self, ended: Result<(), UpgradeError>) -> Result<Outcome, UserError> {
         let failure = ended.err().map(UserError::from);
         if let Some(id) = self.turn {
@@ -361,7 +363,7 @@ impl<'a, M: Machine> Upgrader<'a, M> {
 }
 
 impl Outcome {
-    /// The cluster takes a report without a code as a success.
+    /// The cluster treats a report without an error code as a success.
     fn report(&self, failure: Option<&UserError>) -> UpgradeOutcome {
         UpgradeOutcome {
             from: self.from.clone(),

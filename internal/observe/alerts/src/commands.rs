@@ -1,4 +1,4 @@
-//! Turns the commands of an admin into transactions. Pure, but for the nonce of a seal.
+//! Converts admin commands into transactions. Pure, except for the encryption nonce.
 
 use std::time::Duration;
 
@@ -13,20 +13,20 @@ use crate::target::Target;
 
 const MAX_TARGETS: usize = 16;
 const MAX_SILENCES: usize = 100;
-/// A silence that is forgotten must end.
+/// A forgotten silence must eventually expire.
 const LONGEST_SILENCE: Duration = Duration::from_hours(30 * 24);
 
-/// A change of the targets or the silences. It has no `Debug`, as a URL is a secret.
+/// A change to the targets or silences. It does not implement `Debug`, because URLs are secrets.
 pub enum Command {
-    /// Errors: `validation_failed`, `name_conflict`, `request_too_large`.
+    /// Adds a target. Errors: `validation_failed`, `name_conflict`, `request_too_large`.
     Add(v1::AddAlertTargetRequest),
-    /// The name of a target. Errors: `alert_target_not_found`.
+    /// Removes the target with this name. Errors: `alert_target_not_found`.
     Remove(String),
-    /// Errors: `validation_failed`, `request_too_large`.
+    /// Creates or ends a silence. Errors: `validation_failed`, `request_too_large`.
     Silence {
-        /// As [`AlertSilence::subject`].
+        /// Same as [`AlertSilence::subject`].
         subject: String,
-        /// Zero ends it.
+        /// The duration; zero ends the silence.
         length: Duration,
     },
 }
@@ -95,7 +95,7 @@ fn add(
     Ok(())
 }
 
-/// Stores why each target has not taken its test. One that was replaced meanwhile is left out.
+/// Records each target's test result. Skips targets that were replaced in the meantime.
 pub(crate) fn note_tests(
     view: &View,
     identity: &str,

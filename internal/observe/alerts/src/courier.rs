@@ -1,4 +1,4 @@
-//! Brings one message to one target.
+//! Delivers one message to one target.
 
 mod http;
 mod mail;
@@ -12,14 +12,14 @@ use jaco_state::BoxFuture;
 use crate::message::Message;
 use crate::target::{Service, Target};
 
-/// Why a target has not taken a message. Each has a reason in our own words.
+/// Why a delivery failed. Each reason is our own text, and never quotes the target.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Undelivered {
-    /// Another attempt may succeed, but not before the pause that the target has asked for.
+    /// A retry may succeed, but not before the delay that the target requested.
     Later(String, Option<Duration>),
-    /// Somebody must change something first.
+    /// Someone must change something first.
     Refused(String),
-    /// Its service forbids further attempts.
+    /// The target's service forbids retries.
     Gone(String),
 }
 
@@ -32,7 +32,7 @@ impl Undelivered {
 
 /// Delivers messages.
 pub trait Courier: Send + Sync + 'static {
-    /// Makes one attempt, which ends within a minute.
+    /// Makes one attempt, which finishes within a minute.
     fn deliver(&self, target: Target, message: Message) -> BoxFuture<'static, Result<(), Undelivered>>;
 }
 
@@ -45,7 +45,7 @@ impl Courier for NetworkCourier {
         let client = Client::new(self.0.clone());
         Box::pin(async move {
             let url = target.url().map_err(Undelivered::Refused)?;
-            // An error of TLS names the host, and some services have their secret there.
+            // A TLS error contains the hostname, which is secret for some services.
             let unanswered = |reason: String| Undelivered::Later(reason.replace(server_name(&url), "its host"), None);
             if target.service == Service::Mail {
                 return mail::send(&target, &url, &message).await.map_err(unanswered)?;

@@ -1,8 +1,8 @@
-//! Says why a command about alerts is refused, and turns that into a user's error.
+//! Defines the errors of alert commands, and converts them to user errors.
 
 use jaco_types::{AlertSilence, ErrorCode, UserError};
 
-/// No text repeats the URL of a target.
+/// Why an alert command was rejected. No message includes a target's URL.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum AlertError {
     #[error("a node runs a version without alerts: upgrade every node first")]
@@ -17,7 +17,7 @@ pub(crate) enum AlertError {
     NameTaken(String),
     #[error("the kind of a target is webhook, slack, discord, ntfy, telegram, mail or heartbeat")]
     UnknownService,
-    /// The URL or a flag breaks this rule of its service.
+    /// The URL or a flag is invalid for the target's service.
     #[error("{0}")]
     InvalidSettings(String),
     #[error("the target cannot be sealed")]
@@ -37,7 +37,7 @@ pub(crate) enum AlertError {
     NoSuchSilence(String),
 }
 
-/// A URL in the place of a name must not be repeated.
+/// Truncates a name, so that a URL that was passed as a name is not echoed.
 fn shortened(name: &str) -> String {
     name.split("://").next().unwrap_or_default().chars().take(100).collect()
 }

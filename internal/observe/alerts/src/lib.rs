@@ -1,20 +1,25 @@
-//! Tells people of the problems that last: once, with their cause, and again when they are over (docs/adr/0032).
+//! Sends alerts for persistent problems: once when they fire, with their root cause, and again when they resolve
+//! (docs/adr/0032).
 //!
-//! The way of an alert, on the leader:
+//! The lifecycle of an alert, on the leader:
 //!
-//! 1. The `tracker` sees the list of problems every few seconds. A problem without a cause *opens* an alert when it has lasted for its
-//!    wait. The problems that follow from it are its *effects*, and open none.
-//! 2. For each *target* the tracker knows what that has been told. What it lacks is its next `message`.
-//! 3. The `outbox` sends each target one message at a time, at the pace that its service allows.
-//! 4. The alert *ends* when its problem and its effects have been gone for a while. It is forgotten when every target has heard that.
+//! 1. The `tracker` polls the list of problems every few seconds. A root cause *fires* an alert once it has lasted for
+//!    its pending period. The problems that result from it are its *symptoms*, and fire no alerts of their own.
+//! 2. The tracker knows what each *target* has been notified of. Whatever is outstanding becomes the target's next
+//!    `message`.
+//! 3. The `outbox` sends each target one message at a time, at the rate that its service allows.
+//! 4. The alert *resolves* once its problem and symptoms have been absent for the resolve delay. It is deleted when
+//!    every target has been notified of that.
 //!
 //! Invariants:
-//! - a target counts as told only after its answer, and that is stored. So a new leader loses no message, and may repeat one;
-//! - the leader works on its own copy of the state, so it still sends while the store refuses writes, as on a full disk;
-//! - an alert does not end while the node that would know is silent;
-//! - the URL of a target is sealed in the store. No part of it, and no word of an answer, reaches a log or an error.
+//! - A target counts as notified only after it responds, and that is stored. A new leader therefore loses no message,
+//!   but may repeat one.
+//! - The leader works on its own copy of the state, so it keeps sending while the store rejects writes, as on a full
+//!   disk.
+//! - An alert does not resolve while the node that reports it is unresponsive.
+//! - A target's URL is encrypted in the store. No part of it, or of a response body, appears in a log or an error.
 //!
-//! A node without a majority has a second tracker in memory, for that one problem.
+//! A node without a quorum runs a second, in-memory tracker for that one problem.
 
 mod commands;
 mod courier;

@@ -1,4 +1,4 @@
-//! Renders the targets, the open alerts and the silences. Pure.
+//! Lists the targets, firing alerts and silences. Does no I/O.
 
 use jaco_proto::v1;
 use jaco_state::View;
@@ -6,7 +6,8 @@ use jaco_types::{Alert, AlertSilence, AlertState, AlertTarget, CLUSTER_KEY};
 
 use crate::silence::Silences;
 
-/// Some services have their secret in the host, so that is only `with_hosts`.
+/// Returns the alert list. Hosts are included only if `with_hosts` is set, because for some services the host is
+/// secret.
 pub fn list(view: &View, with_hosts: bool, now_ms: u64) -> v1::AlertList {
     let state = view.get::<AlertState>(CLUSTER_KEY);
     let silences = Silences::of(view, now_ms);
@@ -44,7 +45,7 @@ pub fn list(view: &View, with_hosts: bool, now_ms: u64) -> v1::AlertList {
     }
 }
 
-/// A test that the leader has not seen yet is the newest fact.
+/// Returns the target's last failure. A test result that the leader has not processed yet takes precedence.
 fn failure(state: Option<&AlertState>, target: &AlertTarget) -> Option<String> {
     let heeded = state.and_then(|state| state.tests.get(&target.id()));
     match target.last_test.as_ref().filter(|test| heeded != Some(&test.number)) {

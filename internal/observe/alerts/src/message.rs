@@ -1,18 +1,18 @@
-//! Words a message. Pure.
+//! Composes alert messages. Does no I/O.
 
 use jaco_state::View;
 use jaco_types::{Alert, BackupSettings, CLUSTER_KEY, time_text};
 use serde_json::{Value, json};
 
 const MAX_TITLE_CHARACTERS: usize = 120;
-/// The room that is kept for the line that counts what was left out.
+/// The space reserved for the line that counts the omitted alerts.
 const LAST_LINE_ROOM: usize = 100;
 
-/// What a notice says of its alert, in the order of a message.
+/// What a notice reports about its alert, in the order used in a message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Stage {
     Open,
-    /// It was a warning, and has become critical.
+    /// The alert was a warning, and has become critical.
     Escalated,
     Repeated,
     Resolved,
@@ -26,25 +26,26 @@ pub(crate) struct Notice {
     pub(crate) alert: Alert,
 }
 
-/// All that a target is told at one time. Without a notice it is a test.
+/// Everything that is sent to a target at once. A message without notices is a test.
 #[derive(Debug, Clone)]
 pub struct Message {
     pub(crate) cluster: String,
     /// See [`is_restored`].
     pub(crate) is_restored: bool,
-    /// The node that sends it.
+    /// The sending node.
     pub(crate) sender: String,
     pub(crate) notices: Vec<Notice>,
 }
 
-/// The name of the cluster, or the beginning of its id if it was given none.
+/// Returns the cluster name, or the start of its ID if it has no name.
 pub(crate) fn cluster_name(view: &View) -> String {
     let Some(cluster) = view.cluster() else { return String::new() };
     let length = if cluster.name == cluster.cluster_id { 8 } else { 40 };
     cluster.name.chars().filter(|letter| !letter.is_control()).take(length).collect()
 }
 
-/// Whether the cluster was restored from a backup, and may run beside the one whose name and targets it has.
+/// Whether the cluster was restored from a backup, and may be running alongside the original, which has the same name
+/// and targets.
 pub(crate) fn is_restored(view: &View) -> bool {
     view.get::<BackupSettings>(CLUSTER_KEY).is_some_and(|settings| settings.is_restored)
 }
@@ -76,7 +77,7 @@ impl Notice {
 }
 
 impl Message {
-    /// The cluster, as the first words of a message.
+    /// Returns the prefix that identifies the cluster in a message.
     pub(crate) fn origin(&self) -> String {
         if self.is_restored {
             format!("[{}, restored on {}]", self.cluster, self.sender)
@@ -93,7 +94,7 @@ impl Message {
         self.notices.iter().any(|notice| notice.stage != Stage::Resolved && notice.alert.is_critical)
     }
 
-    /// One short line.
+    /// Returns a short, one-line title.
     pub(crate) fn title(&self) -> String {
         let Some(first) = self.notices.first() else { return format!("{} Test of alerts", self.origin()) };
         let stage = match first.stage {
@@ -111,7 +112,8 @@ impl Message {
         format!("{} {stage}{what}{more}", self.origin())
     }
 
-    /// The text within a limit, as `length` counts it. Where all does not fit it has only the headlines, and then only the first of them.
+    /// Returns the body, within `limit` as measured by `length`. If the full text does not fit, it is reduced to
+    /// headlines, and then to as many as fit.
     pub(crate) fn text(&self, limit: usize, length: impl Fn(&str) -> usize) -> String {
         if self.notices.is_empty() {
             return format!("This is a test from {}. Alerts of this cluster will arrive here.", self.sender);
@@ -133,7 +135,7 @@ impl Message {
         format!("{text}{more}`jaco status` has the details.")
     }
 
-    /// The body for a webhook. Its keys are a promise.
+    /// Returns the webhook body. Its keys are a stable interface.
     pub(crate) fn json(&self) -> Value {
         let alert = |Notice { stage, alert, .. }: &Notice| {
             let state = match stage {

@@ -1,4 +1,5 @@
-//! Sends each target one message at a time, and keeps the pauses between them. A target that hangs holds up no other.
+//! Sends each target one message at a time, with rate limiting and retry backoff. A target that hangs does not block
+//! the others.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -11,18 +12,19 @@ use tokio::time::Instant;
 use crate::courier::Undelivered;
 use crate::message::Notice;
 
-/// The pause after a message. What comes meanwhile goes together. The strictest service, a group of Telegram, takes 20 a minute.
+/// The delay after a message. Alerts that become due in the meantime are batched. The strictest service, a Telegram
+/// group, accepts 20 messages per minute.
 const GAP: Duration = Duration::from_secs(30);
 const HEARTBEAT: Duration = Duration::from_secs(60);
-/// The pause after a failure doubles from the first to the longest.
+/// The retry delay doubles with each failure, from the initial value up to the maximum.
 const FIRST_PAUSE: Duration = Duration::from_secs(5);
 const LONGEST_PAUSE: Duration = Duration::from_mins(5);
-/// The pause after an answer that needs an operator.
+/// The retry delay after a failure that an operator must fix.
 const PAUSE_FOR_OPERATOR: Duration = Duration::from_mins(15);
 
-/// A message that is under way.
+/// A message in flight.
 pub(crate) struct Parcel {
-    /// As [`jaco_types::AlertTarget::id`].
+    /// Same as [`jaco_types::AlertTarget::id`].
     pub(crate) target: String,
     /// Empty for a heartbeat.
     pub(crate) notices: Vec<Notice>,
@@ -37,11 +39,11 @@ struct Pace {
 
 #[derive(Default)]
 pub(crate) struct Outbox {
-    /// By target.
+    /// The last failure, by target.
     pub(crate) failures: BTreeMap<String, DeliveryFailure>,
-    /// The last test of each target that was heeded.
+    /// The number of the last processed test, by target.
     pub(crate) tests: BTreeMap<String, u64>,
-    /// These two differ from the stored ones.
+    /// Whether `failures` or `tests` differ from the stored state.
     pub(crate) is_changed: bool,
     paces: BTreeMap<String, Pace>,
     sending: JoinSet<(Parcel, Result<(), Undelivered>)>,
@@ -52,7 +54,7 @@ impl Outbox {
         Outbox { failures, tests, ..Outbox::default() }
     }
 
-    /// Forgets all other targets.
+    /// Discards the state of all targets other than `targets`.
     pub(crate) fn keep(&mut self, targets: &BTreeSet<String>) {
         let before = self.failures.len();
         self.failures.retain(|target, _| targets.contains(target));
@@ -61,7 +63,8 @@ impl Outbox {
         self.is_changed |= self.failures.len() != before;
     }
 
-    /// A new test counts as a message. One that was taken ends the pause after a failure: an operator has repaired the target.
+    /// Processes a test result like a delivery. A successful test ends the retry backoff, because an operator has fixed
+    /// the target.
     pub(crate) fn heed(&mut self, target: &str, test: &TargetTest, now_ms: u64) {
         if self.tests.insert(target.to_owned(), test.number) == Some(test.number) {
             return;
@@ -94,23 +97,23 @@ impl Outbox {
         self.sending.spawn(async move { (parcel, delivery.await) });
     }
 
-    /// Waits until a delivery ends. Cancel safe.
+    /// Waits for a delivery to finish. Cancel safe.
     pub(crate) async fn next(&mut self) -> (Parcel, Result<(), Undelivered>) {
         match self.sending.join_next().await {
             Some(Ok(ended)) => ended,
-            // Its target would wait for ever. The supervisor starts the sending anew.
+            // Otherwise its target would wait forever. The supervisor restarts the sender.
             Some(Err(error)) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
             Some(Err(_)) | None => std::future::pending().await,
         }
     }
 
-    /// Notes how a delivery has ended.
+    /// Records the result of a delivery.
     pub(crate) fn settle(&mut self, parcel: &Parcel, outcome: &Result<(), Undelivered>, now_ms: u64) {
         let pace = self.paces.entry(parcel.target.clone()).or_default();
         let backoff = FIRST_PAUSE.saturating_mul(1 << pace.failures.min(16)).min(LONGEST_PAUSE);
         let is_heartbeat = parcel.notices.is_empty();
         let pause = match outcome {
-            // A longer pause would raise the alarm for a dead cluster.
+            // A longer delay would make the heartbeat service report the cluster as down.
             Err(Undelivered::Later(_, asked)) if is_heartbeat => backoff.min(HEARTBEAT).max(asked.unwrap_or_default()),
             Ok(()) | Err(Undelivered::Refused(_) | Undelivered::Gone(_)) if is_heartbeat => HEARTBEAT,
             Ok(()) => GAP,

@@ -1,4 +1,4 @@
-//! Runs the alerts of this node: those of the cluster while it leads, and its own while it has no majority.
+//! Runs alerting on this node: for the cluster while the node is the leader, and for itself while it has no quorum.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -23,30 +23,30 @@ use crate::silence::Silences;
 use crate::target::{Service, Target};
 use crate::tracker::{Now, Tracker};
 
-/// Time between two looks at the problems.
+/// The time between two checks for problems.
 const TICK: Duration = Duration::from_secs(5);
 
-/// What [`Alerts`] is built from.
+/// The dependencies of [`Alerts`].
 pub struct Parts {
     /// This node.
     pub hostname: Hostname,
-    /// Has the targets, the silences and the state.
+    /// Holds the targets, the silences and the alert state.
     pub store: Arc<dyn Store>,
-    /// Opens the targets.
+    /// Decrypts the targets' settings.
     pub sealing: Sealing,
-    /// Time.
+    /// The clock.
     pub clock: Arc<dyn Clock>,
-    /// Finds the problems.
+    /// Detects the problems.
     pub lookout: Arc<Lookout>,
-    /// Delivers.
+    /// Delivers the messages.
     pub courier: Arc<dyn Courier>,
 }
 
-/// The alerts of one node. Cheap to clone.
+/// The alerting service of one node. Cheap to clone.
 #[derive(Clone)]
 pub struct Alerts(Arc<Parts>);
 
-/// Some alerts, and their way to the targets.
+/// A set of alerts and their delivery state.
 #[derive(Default)]
 struct Desk {
     tracker: Tracker,
@@ -54,7 +54,8 @@ struct Desk {
 }
 
 impl Desk {
-    /// Waits until the next look is due, or a delivery has ended. What a target has been told should be stored at once.
+    /// Waits until the next check is due or a delivery finishes. A successful notification should be stored
+    /// immediately.
     async fn wait(&mut self, clock: &dyn Clock, until: Instant) {
         tokio::select! {
             () = sleep_until(until) => {}
@@ -73,12 +74,12 @@ fn is_heartbeat(target: &AlertTarget) -> bool {
 }
 
 impl Alerts {
-    /// [`Alerts::run`] must run.
+    /// Creates the service. The caller must run [`Alerts::run`].
     pub fn new(parts: Parts) -> Alerts {
         Alerts(Arc::new(parts))
     }
 
-    /// Sends the alerts. It never ends, and must not run twice at a time. Without a target it does nothing but look for one.
+    /// Sends alerts. It never returns, and must not run twice concurrently. Without any target, it only polls for one.
     pub async fn run(&self) {
         tokio::join!(self.speak_for_cluster(), self.speak_for_node());
     }
@@ -132,7 +133,7 @@ impl Alerts {
         }
         match commit(&*self.0.store, transaction).await {
             Ok(_) => (desk.tracker.is_changed, desk.outbox.is_changed) = (false, false),
-            // The next look tries again. The reason is a problem of its own, such as a full disk.
+            // The next check retries. The cause, such as a full disk, is reported as a problem of its own.
             Err(error) => tracing::debug!(%error, "the state of the alerts could not be stored"),
         }
     }
@@ -148,7 +149,7 @@ impl Alerts {
             let gets_it = |target: &&AlertTarget| {
                 let is_gone =
                     stored.and_then(|state| state.failures.get(&target.id())).is_some_and(|failure| failure.is_final);
-                // If this node could not speak while it was cut off, the leader has told of it.
+                // If this node could not send while it was partitioned, the leader has already reported that.
                 let has_heard = desk.tracker.alerts.values().any(|alert| alert.told.contains_key(&target.id()));
                 !is_heartbeat(target)
                     && !is_gone
@@ -166,7 +167,7 @@ impl Alerts {
         }
     }
 
-    /// Brings the alerts up to date, and begins the deliveries that are due.
+    /// Updates the alerts, and starts the deliveries that are due.
     fn follow(&self, desk: &mut Desk, view: &View, findings: &Findings, targets: Vec<&AlertTarget>) {
         let now = Now { wall_ms: self.0.clock.now_ms(), monotonic: self.0.clock.monotonic() };
         let silences = Silences::of(view, now.wall_ms);
@@ -181,7 +182,7 @@ impl Alerts {
                 continue;
             }
             let notices = if is_heartbeat(target) { Vec::new() } else { desk.tracker.due(&id, &silences, now.wall_ms) };
-            // The heartbeat of a restore test would hide an outage of the real cluster.
+            // Heartbeats from a restore test would hide an outage of the real cluster.
             if (is_heartbeat(target) && !is_restored(view)) || !notices.is_empty() {
                 let delivery = self.deliver(view, target, notices.clone());
                 desk.outbox.send(Parcel { target: id, notices }, delivery);
@@ -208,7 +209,8 @@ impl Alerts {
         self.0.courier.deliver(opened, message)
     }
 
-    /// Sends a test message from this node to one target, or with an empty name to all. The leader learns the results from the store.
+    /// Sends a test message from this node to one target, or to all targets if `name` is empty. The leader reads the
+    /// results from the store.
     ///
     /// Errors: `alert_target_not_found`.
     pub async fn test(&self, view: &View, name: &str, identity: &str) -> Result<v1::TestAlertsResponse, UserError> {
@@ -222,7 +224,7 @@ impl Alerts {
         let reasons = outcomes.iter().map(|outcome| outcome.as_ref().err().map(|error| error.reason().to_owned()));
         let results = Vec::from_iter(targets.into_iter().zip(reasons));
         let plan = |view: &View| Ok::<_, UserError>(note_tests(view, identity, &results));
-        // The operator must get the results also when the store takes no write.
+        // The operator must receive the results even if the store rejects the write.
         if let Err(error) = update(&*self.0.store, Retry::default(), plan).await {
             tracing::warn!(%error, "the result of a test of alerts could not be stored");
         }
@@ -231,7 +233,7 @@ impl Alerts {
         Ok(v1::TestAlertsResponse { failures, hostname: self.0.hostname.to_string() })
     }
 
-    /// Commits a command of an operator. A repeated request succeeds as its first try did.
+    /// Commits an operator's command. A retried request succeeds if the first attempt did.
     ///
     /// Errors: those of [`Command`], and `version_incompatible` below [`jaco_types::ClusterMeta::ALERTS_LEVEL`].
     pub async fn commit(&self, command: &Command, identity: &str, request: Option<RequestId>) -> Result<(), UserError> {

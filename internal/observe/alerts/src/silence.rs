@@ -1,10 +1,10 @@
-//! Decides which alerts a silence covers, and which subjects it may have. Pure.
+//! Decides which alerts a silence covers, and which subjects are valid. Does no I/O.
 
 use jaco_problems::Kind;
 use jaco_state::View;
 use jaco_types::{Alert, AlertSilence, AlertState, CLUSTER_KEY, Deployment, Node, Route};
 
-/// The subjects of the silences that are in force.
+/// The subjects of the active silences.
 #[derive(Debug, Default)]
 pub(crate) struct Silences(pub(crate) Vec<String>);
 
@@ -27,7 +27,7 @@ impl Silences {
     }
 }
 
-/// Whether a silence of this subject can cover anything. A mistyped one would let its alerts through.
+/// Whether a silence for this subject could match anything. A mistyped subject would silently let its alerts through.
 pub(crate) fn is_known_subject(view: &View, subject: &str) -> bool {
     let (deployment, service) =
         subject.split_once('/').map_or((subject, None), |(name, service)| (name, Some(service)));

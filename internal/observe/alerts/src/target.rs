@@ -1,4 +1,4 @@
-//! Defines a target with its secrets, and checks a new one. Pure.
+//! Defines an alert target with its secrets, and validates new targets. Does no I/O.
 
 use jaco_http_client::{host_and_port, login, parse_url};
 use jaco_proto::v1;
@@ -23,7 +23,8 @@ pub(crate) enum Service {
     Ntfy,
     Telegram,
     Mail,
-    /// It gets no alerts, but a request each minute. It is for a service that raises an alarm when those stop.
+    /// Receives a request every minute instead of alerts. It is meant for a service that raises an alarm when the
+    /// requests stop.
     Heartbeat,
 }
 
@@ -33,7 +34,7 @@ impl Service {
     }
 }
 
-/// The sealed part of a target. This is a stored format. It has no `Debug`, as the URL is a secret.
+/// The encrypted part of a target. This is a stored format. It does not implement `Debug`, because the URL is a secret.
 #[derive(Clone, Serialize, Deserialize)]
 pub struct Target {
     pub(crate) service: Service,
@@ -44,12 +45,12 @@ pub struct Target {
     pub(crate) from: String,
     #[serde(default)]
     pub(crate) to: Vec<String>,
-    /// PEM.
+    /// Root certificates, PEM.
     #[serde(default)]
     pub(crate) roots: String,
 }
 
-/// How a connection to a mail server is protected.
+/// The TLS mode of a connection to a mail server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum MailTls {
     FromTheStart,
@@ -127,7 +128,7 @@ impl Target {
         }
     }
 
-    /// The sender and the recipients.
+    /// Returns the sender and the recipients.
     pub(crate) fn mailboxes(&self) -> Result<(Mailbox, Vec<Mailbox>), String> {
         if self.to.len() > MAX_RECIPIENTS {
             return Err(format!("a mail has at most {MAX_RECIPIENTS} recipients"));
@@ -145,7 +146,7 @@ fn is_word(text: &str) -> bool {
     (1..=64).contains(&text.len()) && text.chars().all(|letter| letter.is_ascii_alphanumeric() || "-_".contains(letter))
 }
 
-/// The last part of the path.
+/// Returns the topic, which is the last path segment.
 pub(crate) fn ntfy_topic(url: &Url) -> Result<&str, String> {
     let topic = url.path().trim_end_matches('/').rsplit('/').next().filter(|topic| is_word(topic));
     topic.ok_or_else(|| "the URL must end with the topic, as https://ntfy.sh/my-topic does".to_owned())

@@ -1,4 +1,4 @@
-//! Tests the alerts in one process, and has the targets and messages that the tests of the courier use.
+//! Tests alerting in one process, and provides the targets and messages for the notifier tests.
 
 mod commands;
 mod rig;
@@ -29,7 +29,7 @@ pub(crate) fn mail_target(url: &str) -> Result<Target, UserError> {
     target("mail", url, |request| (request.from, request.to) = ("jaco@a.test".into(), vec!["Ops <ops@a.test>".into()]))
 }
 
-/// So many open alerts with this text.
+/// Returns a message with `count` firing alerts that have this text.
 pub(crate) fn message(what: &str, count: usize) -> Message {
     let alert = Alert {
         kind: "node_down".into(),

@@ -1,14 +1,15 @@
-//! Says how long each kind of problem must last before its alert opens, and be gone before that ends. Pure.
+//! Defines the pending period and the resolve delay for each problem kind. Does no I/O.
 
 use std::time::Duration;
 
 use jaco_problems::Kind;
 
-/// An open alert is sent again after this time.
+/// A firing alert is sent again after this interval.
 pub(crate) const REPEAT_MS: u64 = 4 * 3_600_000;
-/// The wait of a problem that has outlasted its cause. What a dead node has left behind needs some minutes to pass.
+/// The pending period of a symptom that outlasts its root cause. The effects of a failed node take a few minutes to
+/// clear.
 pub(crate) const WAIT_AFTER_CAUSE: Duration = Duration::from_mins(5);
-/// An alert that opens again within this time after its end must then be gone for half as long.
+/// An alert that fires again within this window after resolving needs half the window as its resolve delay.
 pub(crate) const RELAPSE: Duration = Duration::from_mins(30);
 
 pub(crate) fn wait(kind: Kind) -> Duration {
@@ -23,21 +24,22 @@ pub(crate) fn wait(kind: Kind) -> Duration {
         | Kind::JobFailed
         | Kind::MemoryKill
         | Kind::RouteErrors => 30,
-        // These often pass by themselves, or get a cause.
+        // These often resolve on their own, or turn out to be symptoms.
         Kind::NodeImpaired | Kind::ReplicasLoop | Kind::ReplicasMissing | Kind::Backup => 60,
-        // These have retries of their own.
+        // These have their own retries.
         Kind::SandboxTemplate => 120,
         Kind::Certificate | Kind::LogExport | Kind::AlertTarget => 600,
     })
 }
 
-/// `None` is a kind that only a newer version knows.
+/// Returns how long a problem must be absent before its alert resolves. `None` is a kind that only a newer version
+/// defines.
 pub(crate) fn calm(kind: Option<Kind>) -> Duration {
     Duration::from_secs(match kind {
         Some(Kind::NoMajority | Kind::NodeDown) => 15,
-        // After its restart a daemon needs three minutes to see them again.
+        // After a restart, a daemon needs three minutes to detect these again.
         Some(Kind::RouteErrors) => 240,
-        // A forecast near its horizon comes and goes.
+        // A forecast close to its horizon tends to flap.
         Some(Kind::DiskFull) => 600,
         Some(
             Kind::NodeImpaired

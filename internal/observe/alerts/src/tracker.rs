@@ -1,4 +1,4 @@
-//! Follows the problems over time, and decides what each target must be told. Pure.
+//! Tracks problems over time, and decides which notifications each target needs. Does no I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -10,22 +10,22 @@ use crate::message::{Notice, Stage};
 use crate::silence::Silences;
 use crate::timing::{RELAPSE, REPEAT_MS, WAIT_AFTER_CAUSE, calm, wait};
 
-/// With these limits all alerts fit into one record.
+/// These limits ensure that all alerts fit into one record.
 pub(crate) const MAX_ALERTS: usize = 80;
-/// The rest of the room is kept for what is more urgent.
+/// The remaining capacity is reserved for more urgent alerts.
 const MAX_WITH_WARNING: usize = 50;
 const MAX_WITHOUT_NODE: usize = 70;
 const MAX_EFFECTS: usize = 8;
 const MAX_EFFECT_CHARACTERS: usize = 120;
-/// The end of an alert is kept this long for a target that fails.
+/// How long a resolved alert is kept for a failing target.
 const OWED_MS: u64 = 24 * 3_600_000;
-/// A wait that was paused for longer begins anew, so that unrelated short problems do not add up.
+/// A pending period that is paused for longer than this restarts, so that unrelated short problems do not add up.
 const MAX_PAUSE: Duration = Duration::from_secs(5 * 60);
 
-/// Stands for the time at which a target was told, if it has heard only of a warning that is critical now.
+/// A sentinel notification time: the target was notified only of a warning that has since become critical.
 const TOLD_LESS: u64 = 0;
 
-/// Waits count by the monotonic time, and stored times are those of the wall.
+/// Pending periods use monotonic time; stored times use the wall clock.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Now {
     pub(crate) wall_ms: u64,
@@ -38,11 +38,11 @@ impl Now {
     }
 }
 
-/// The wait of a problem that has no alert yet.
+/// The pending period of a problem that has no alert yet.
 #[derive(Debug)]
 struct Wait {
     since: Duration,
-    /// For how much of that time its node was unseen.
+    /// How much of that time the problem's node was unresponsive.
     paused: Duration,
     checked_at: Duration,
     reporter: Option<Hostname>,
@@ -51,30 +51,31 @@ struct Wait {
 #[derive(Debug, Default)]
 pub(crate) struct Tracker {
     pub(crate) alerts: BTreeMap<String, Alert>,
-    /// The alerts differ from the stored ones in more than their texts.
+    /// Whether the alerts differ from the stored ones in more than their texts.
     pub(crate) is_changed: bool,
     waiting: BTreeMap<String, Wait>,
-    /// The keys of all effects of each open alert. Its record has only the first.
+    /// The keys of all symptoms of each firing alert. The record stores only the first few.
     effects: BTreeMap<String, BTreeSet<String>>,
-    /// Since when nothing of an open alert is left.
+    /// For each firing alert, since when its problem and symptoms have all been absent.
     gone: BTreeMap<String, Duration>,
-    /// When alerts have ended lately, and the open ones that have come back since.
+    /// When alerts recently resolved, and which of them have fired again since.
     ended: BTreeMap<String, Duration>,
     relapsed: BTreeSet<String>,
-    /// The open alerts that are not repeated, as nothing of them is unexpected now.
+    /// The firing alerts that are not repeated, because their problem is currently absent or expected.
     quiet: BTreeSet<String>,
 }
 
-/// A service that loops lacks replicas in between, and that is one alert.
+/// Returns a problem's alert key. A crash-looping service is intermittently missing replicas, so both kinds share one
+/// alert.
 fn key(problem: &Problem) -> String {
     let kind = if problem.kind == Kind::ReplicasLoop { Kind::ReplicasMissing } else { problem.kind };
     format!("{}:{}", kind.as_str(), problem.subject)
 }
 
-/// The problems of one moment.
+/// The current problems, indexed for lookup.
 struct Present<'a> {
     by_key: BTreeMap<String, &'a Problem>,
-    /// The unexpected effects, by the id of their cause.
+    /// The unexpected symptoms, by the ID of their root cause.
     effects: BTreeMap<&'a str, Vec<&'a Problem>>,
 }
 
@@ -89,7 +90,8 @@ impl<'a> Present<'a> {
         Present { by_key: problems.iter().map(|problem| (key(problem), problem)).collect(), effects }
     }
 
-    /// Brings the texts and the effects of an alert up to date. An effect that has outlasted its cause stays, until it has another.
+    /// Updates an alert's texts and symptoms. A symptom that outlasts its root cause stays with the alert, until it has
+    /// another root cause.
     fn describe(&self, alert: &mut Alert, known: &mut BTreeSet<String>, problem: Option<&Problem>) {
         let caused = problem.and_then(|problem| self.effects.get(problem.id().as_str())).map_or(&[][..], Vec::as_slice);
         let left = known.iter().filter_map(|key| self.by_key.get(key)).filter(|effect| effect.cause.is_none());
@@ -107,14 +109,14 @@ impl<'a> Present<'a> {
 }
 
 impl Tracker {
-    /// Goes on from the stored alerts. Problems that were still waiting begin their wait anew.
+    /// Resumes from the stored alerts. Problems that were still pending restart their pending period.
     pub(crate) fn new(alerts: BTreeMap<String, Alert>) -> Tracker {
         let open = alerts.iter().filter(|(_, alert)| alert.ended_at_ms.is_none());
         let effects = open.map(|(key, alert)| (key.clone(), alert.effects.keys().cloned().collect())).collect();
         Tracker { alerts, effects, ..Tracker::default() }
     }
 
-    /// Opens and ends alerts. `targets` has the ids of those that get alerts.
+    /// Fires and resolves alerts. `targets` has the IDs of the targets that receive alerts.
     pub(crate) fn see(&mut self, findings: &Findings, silences: &Silences, targets: &BTreeSet<String>, now: Now) {
         let present = Present::of(&findings.problems);
         self.ended.retain(|_, at| now.monotonic.saturating_sub(*at) < RELAPSE);
@@ -125,7 +127,7 @@ impl Tracker {
             let was_critical = alert.is_critical;
             present.describe(alert, self.effects.entry(key.clone()).or_default(), problem);
             if alert.is_critical && !was_critical {
-                // That is news, and must not wait for the repeat.
+                // An escalation must be sent immediately, without waiting for the repeat interval.
                 alert.told.values_mut().for_each(|at_ms| *at_ms = TOLD_LESS);
                 self.is_changed = true;
             }
@@ -140,7 +142,7 @@ impl Tracker {
             let gone_at = *self.gone.entry(key.clone()).or_insert(now.monotonic);
             let needed = if self.relapsed.contains(key) { RELAPSE / 2 } else { calm(Kind::parse(&alert.kind)) };
             if now.monotonic.saturating_sub(gone_at) >= needed {
-                // A target that was away must still learn what has happened.
+                // A target that was unreachable must still learn what happened.
                 let is_owed = |target: &&String| alert.told.contains_key(*target) || !silences.cover(alert);
                 alert.owed = targets.iter().filter(is_owed).cloned().collect();
                 alert.ended_at_ms = Some(now.wall_ms_at(gone_at));
@@ -158,7 +160,8 @@ impl Tracker {
         self.alerts.get(key).is_some_and(|alert| alert.ended_at_ms.is_none())
     }
 
-    /// Returns whether the alert may open. The end of another, which a failing target has not heard of, gives way to it.
+    /// Returns whether the alert may fire. If necessary, evicts the oldest resolved alert that a failing target has not
+    /// been notified of.
     fn make_room(&mut self, key: &str, alert: &Alert) -> bool {
         let is_of_node = [Kind::NodeDown, Kind::DiskFull].iter().any(|kind| kind.as_str() == alert.kind);
         let most_open = match (is_of_node, alert.is_critical) {
@@ -198,7 +201,7 @@ impl Tracker {
                 continue;
             }
             if let Some(earlier) = self.alerts.remove(&key) {
-                // For those that have not heard of its end, it goes on.
+                // For targets that were not notified of the resolution, the alert simply continues.
                 alert.told = earlier.told.into_iter().filter(|(target, _)| earlier.owed.contains(target)).collect();
             }
             if self.ended.contains_key(&key) {
@@ -210,7 +213,7 @@ impl Tracker {
             self.alerts.insert(key, alert);
             self.is_changed = true;
         }
-        // An impaired node often misses heartbeats, which hides its problems. That only pauses their waits.
+        // An impaired node often misses heartbeats, which hides its problems. That only pauses their pending periods.
         for (key, wait) in waited {
             let paused = wait.paused + now.monotonic.saturating_sub(wait.checked_at);
             if paused <= MAX_PAUSE && wait.reporter.as_ref().is_some_and(|node| findings.unseen.contains(node)) {
@@ -229,7 +232,8 @@ impl Tracker {
         self.is_changed |= self.alerts.len() != before;
     }
 
-    /// What a target must be told now. One repeat takes all others along, so that they stay one message.
+    /// Returns the notices that are due for a target. If one repeat is due, all others are included, so that they stay
+    /// in one message.
     pub(crate) fn due(&self, target: &str, silences: &Silences, now_ms: u64) -> Vec<Notice> {
         let may_repeat = |key: &String, alert: &Alert| {
             alert.ended_at_ms.is_none() && !self.quiet.contains(key) && !silences.cover(alert)
@@ -256,7 +260,8 @@ impl Tracker {
         notices
     }
 
-    /// Notes that a target has taken these notices. Their alerts may have ended or opened again meanwhile.
+    /// Records that these notices were delivered to a target. Their alerts may have resolved or fired again in the
+    /// meantime.
     pub(crate) fn told(&mut self, target: &str, notices: &[Notice], now_ms: u64) {
         for notice in notices {
             let Some(alert) = self.alerts.get_mut(&notice.key) else { continue };

@@ -1,4 +1,4 @@
-//! Builds the streams and messages in which lines leave a node.
+//! Builds the response streams and messages that carry log lines from a node.
 
 use std::future::ready;
 
@@ -14,12 +14,12 @@ use crate::block::Entry;
 use crate::disk::SeriesName;
 use crate::shared_disk::Cursor;
 
-/// Takes the messages of a stream, and waits while its reader does not read.
+/// The sending side of a response stream. Sends wait while the receiver is not reading.
 pub(crate) struct Outbox(mpsc::Sender<Result<v1::LogsResponse, UserError>>);
 
 impl Outbox {
     pub(crate) async fn send(&self, event: Event) {
-        // The work ends together with the receiver.
+        // Dropping the receiver also cancels the work, so the error can be ignored.
         drop(self.0.send(Ok(v1::LogsResponse { event: Some(event) })).await);
     }
 
@@ -32,7 +32,8 @@ impl Outbox {
     }
 }
 
-/// The messages of `work`, and its error. It runs while they are read, and ends when they are dropped.
+/// Returns a stream of the messages that `work` sends, followed by its error. `work` runs while the stream is polled,
+/// and is canceled when the stream is dropped.
 pub(crate) fn answers_of<F>(work: impl FnOnce(Outbox) -> F) -> Answers<v1::LogsResponse>
 where
     F: Future<Output = Result<(), UserError>> + Send + 'static,
@@ -58,7 +59,7 @@ pub(crate) fn line_to_wire(line: LogLine) -> v1::LogLine {
     }
 }
 
-/// The gaps of a whole service have no host, and get that of the node whose files lack the lines.
+/// Gaps that apply to a whole service have no host, so they get the hostname of the node whose files lack the lines.
 pub(crate) fn entry_to_wire(series: &SeriesName, entry: Entry, own_host: &str) -> v1::LogLine {
     let Entry { number, source, line, .. } = entry;
     v1::LogLine {

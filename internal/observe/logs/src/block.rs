@@ -1,16 +1,17 @@
-//! Writes and reads blocks, of which all files of the logs consist. Pure.
+//! Encodes and decodes the blocks that make up all log files. Pure.
 //!
-//! This is a stored format, and the one in which lines travel to another node's copy:
+//! This is an on-disk format, and also the wire format for copying lines to another node:
 //!
-//! | bytes | |
+//! | Bytes | Content |
 //! |---|---|
 //! | 4 | [`MAGIC`] |
-//! | 4, 4 | The length and the CRC-32 of the header, little-endian |
-//! | | The [`Header`], in protobuf |
-//! | | The columns, in varints: each line's step in time (zigzag), then each line's source and stream, then each line's step in number, then each gap's length in time |
-//! | | The texts, each with a newline |
+//! | 4, 4 | The header's length and CRC-32, little-endian |
+//! | | The [`Header`], as protobuf |
+//! | | The columns, as varints: each line's time delta (zigzag), then each line's source and output stream, then each line's sequence number delta, then each gap's duration |
+//! | | The line texts, each followed by a newline |
 //!
-//! A packed block has one zstd frame for the columns and one for the texts, so a search for a text that it lacks unpacks only the second.
+//! A compressed block has one zstd frame for the columns and one for the texts, so a search for a string that the block
+//! does not contain decompresses only the second.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -23,18 +24,18 @@ use prost::encoding::{decode_varint, encode_varint};
 
 const MAGIC: &[u8; 4] = b"JLB1";
 const PREFIX_BYTES: usize = 12;
-/// No block of ours unpacks to more.
+/// No block that JACO writes decompresses to more than this.
 const MOST_UNPACKED_BYTES: u64 = 16 << 20;
 const ZSTD_LEVEL: i32 = 3;
-/// The low bits of a line's value in the second column are its stream.
+/// The low bits of a line's value in the second column hold its output stream.
 const STREAM_BITS: u32 = 3;
 
-/// What has printed a line. All of it is empty for a gap that concerns the whole service.
+/// The source of a line. All fields are empty for a gap that applies to the whole service.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub(crate) struct Source {
     #[prost(string, tag = "1")]
     pub(crate) replica: String,
-    /// 0 if it is not known.
+    /// 0 if unknown.
     #[prost(uint64, tag = "2")]
     pub(crate) revision: u64,
     #[prost(string, tag = "3")]
@@ -44,11 +45,11 @@ pub(crate) struct Source {
 /// A stored line.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Entry {
-    /// Its cursor in its series. Numbers rise, and may jump.
+    /// The sequence number in the log stream. Numbers increase, but need not be consecutive.
     pub(crate) number: u64,
     pub(crate) source: Arc<Source>,
     pub(crate) line: LogLine,
-    /// For a gap, the time at which it begins; the line's time is that of its end. For any other line, its time.
+    /// For a gap, its start time; the line's timestamp is then the end of the gap. For any other line, its timestamp.
     pub(crate) since_ns: u64,
 }
 
@@ -57,7 +58,7 @@ impl Entry {
         Entry { number, source: Arc::clone(source), since_ns: line.time_ns, line }
     }
 
-    /// The gap for lines of the whole service that are missing. It takes the place of the last.
+    /// Creates a gap for missing lines of the whole service. It takes the sequence number of the last missing line.
     pub(crate) fn lost(span: Span, reason: &str) -> Entry {
         let line = LogLine { time_ns: span.latest_ns, stream: LogStream::Lost, text: reason.to_owned() };
         Entry { number: span.next.saturating_sub(1), source: Arc::default(), line, since_ns: span.earliest_ns }
@@ -69,12 +70,12 @@ impl Entry {
     }
 }
 
-/// The numbers and times of some lines.
+/// The sequence number range and time range of some lines.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub(crate) struct Span {
     #[prost(uint64, tag = "1")]
     pub(crate) first: u64,
-    /// One more than the last number.
+    /// The last sequence number plus one.
     #[prost(uint64, tag = "2")]
     pub(crate) next: u64,
     #[prost(uint64, tag = "3")]
@@ -104,16 +105,16 @@ impl Span {
     }
 }
 
-/// How far the engine's log of a container is stored.
+/// How much of a container's Docker log has been stored.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub(crate) struct Position {
-    /// The time of the last line.
+    /// The timestamp of the last line.
     #[prost(uint64, tag = "1")]
     pub(crate) time_ns: u64,
-    /// How many lines in a row had that time.
+    /// The number of consecutive lines with that timestamp.
     #[prost(uint64, tag = "2")]
     pub(crate) repeats: u64,
-    /// The latest time of any line so far.
+    /// The latest timestamp of any line so far.
     #[prost(uint64, tag = "3")]
     pub(crate) latest_ns: u64,
     /// The revision of the last line.
@@ -121,39 +122,40 @@ pub(crate) struct Position {
     pub(crate) revision: u64,
 }
 
-/// Changes to the state of a series. Only the blocks of a journal have them.
+/// Changes to the state of a log stream. Only journal blocks contain them.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub(crate) struct State {
-    /// By the engine ids of the containers.
+    /// The read positions, by Docker container ID.
     #[prost(btree_map = "string, message", tag = "1")]
     pub(crate) positions: BTreeMap<String, Position>,
-    /// All lines below this number were written to segments.
+    /// All lines below this sequence number were written to segments.
     #[prost(uint64, tag = "2")]
     pub(crate) sealed_next: u64,
-    /// The lines that were deleted for room.
+    /// The lines that were deleted to free disk space.
     #[prost(message, optional, tag = "3")]
     pub(crate) evicted: Option<Span>,
-    /// The time of the latest line of the segments when the journal last lost its first block, and with it the positions. Otherwise 0.
+    /// The timestamp of the latest line in the segments when the journal last lost its first block, and with it the
+    /// positions. Otherwise 0.
     #[prost(uint64, tag = "4")]
     pub(crate) positions_lost_at_ns: u64,
 }
 
-/// What a search needs to know of a block before it reads the rest.
+/// What a search needs to know about a block before it reads the body.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct Header {
-    /// `None` without lines.
+    /// `None` if the block has no lines.
     #[prost(message, optional, tag = "1")]
     pub(crate) span: Option<Span>,
     #[prost(message, repeated, tag = "2")]
     pub(crate) sources: Vec<Source>,
     #[prost(uint64, tag = "3")]
     lines: u64,
-    /// One bit for each stream that it has lines of.
+    /// One bit for each output stream that has lines in the block.
     #[prost(uint64, tag = "4")]
     streams: u64,
     #[prost(bool, tag = "5")]
     is_packed: bool,
-    /// As they are stored.
+    /// The stored size of the columns.
     #[prost(uint64, tag = "6")]
     column_bytes: u64,
     #[prost(uint64, tag = "7")]
@@ -171,7 +173,7 @@ pub(crate) enum Form {
     Packed,
 }
 
-/// The numbers of `entries` must rise.
+/// Encodes a block. The sequence numbers of `entries` must be increasing.
 pub(crate) fn encode(entries: &[Entry], form: Form, state: Option<State>) -> std::io::Result<Vec<u8>> {
     let span = entries.iter().map(Span::of).reduce(Span::with);
     let mut sources: Vec<&Arc<Source>> = Vec::new();
@@ -232,7 +234,7 @@ fn number_of(stream: LogStream) -> u64 {
     }
 }
 
-/// A stream that only a later release knows counts as standard output.
+/// An output stream that only a later release knows is treated as standard output.
 fn stream_of(number: u64) -> LogStream {
     match number {
         1 => LogStream::Stderr,
@@ -243,14 +245,14 @@ fn stream_of(number: u64) -> LogStream {
     }
 }
 
-/// A block whose header is intact. Its places are offsets into the bytes in which it was found.
+/// A block with an intact header. Its offsets refer to the bytes in which it was found.
 pub(crate) struct Located {
     pub(crate) header: Header,
     pub(crate) start: usize,
     pub(crate) body: Range<usize>,
 }
 
-/// The blocks of a file. Bytes that are no block are passed over, and show as a distance between two blocks.
+/// Returns the blocks in a file. Bytes that belong to no block are skipped, and appear as a hole between two blocks.
 pub(crate) fn locate(bytes: &[u8]) -> impl Iterator<Item = Located> {
     let mut offset = 0;
     std::iter::from_fn(move || {
@@ -277,7 +279,7 @@ fn block_at(bytes: &[u8], start: usize) -> Option<Located> {
     Some(Located { header, start, body: body_start..end })
 }
 
-/// A line while a search looks at it.
+/// A line that a search is evaluating.
 pub(crate) struct Candidate<'a> {
     pub(crate) source: &'a Source,
     pub(crate) since_ns: u64,
@@ -295,7 +297,7 @@ impl Header {
         crc32fast::hash(body) == self.body_crc
     }
 
-    /// The texts, each with a newline. `None` if the block is damaged.
+    /// Returns the line texts, each followed by a newline, or `None` if the block is corrupt.
     pub(crate) fn texts<'b>(&self, body: &'b [u8]) -> Option<Cow<'b, [u8]>> {
         if !self.is_intact(body) {
             return None;
@@ -314,7 +316,7 @@ impl Header {
         zstd::bulk::decompress(stored, usize::try_from(size).ok()?).ok().map(Cow::Owned)
     }
 
-    /// The lines that are `wanted`. `texts` comes from [`Header::texts`]. `None` if the block is damaged.
+    /// Returns the `wanted` lines, or `None` if the block is corrupt. `texts` comes from [`Header::texts`].
     pub(crate) fn select(
         &self,
         body: &[u8],
@@ -350,7 +352,7 @@ impl Header {
         Some(entries)
     }
 
-    /// All lines. `None` if the block is damaged.
+    /// Returns all lines, or `None` if the block is corrupt.
     pub(crate) fn entries(&self, body: &[u8]) -> Option<Vec<Entry>> {
         self.select(body, &self.texts(body)?, |_| true)
     }
@@ -421,7 +423,7 @@ mod tests {
         assert_eq!(stored, [&prefix[..], span_and_source, sizes_and_crc, position, sealed_and_evicted, body].concat());
     }
 
-    /// The input is a file, and also a header and a body without the checksums, which a fuzzer cannot guess.
+    /// The input is decoded as a file, and also as a header and body without checksums, which a fuzzer cannot guess.
     #[test]
     fn fuzz_log_block() {
         let line = LogLine { time_ns: 1000, stream: LogStream::Lost, text: "one".into() };

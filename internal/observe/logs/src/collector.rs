@@ -1,6 +1,7 @@
-//! Follows the engine's logs of this node's containers, with one reader for each.
+//! Follows the Docker logs of this node's containers, with one reader per container.
 //!
-//! The engine's own log is the buffer: what is not stored, because the daemon was away or the disk was full, is read from there later.
+//! Docker's own log is the buffer: lines that were not stored, because the daemon was down or the disk was full, are
+//! read from it later.
 
 mod reader;
 mod replay;
@@ -26,18 +27,18 @@ use reader::Reader;
 
 /// How long the removal of a container waits for its last lines.
 const LAST_LINES_LIMIT: Duration = Duration::from_secs(10);
-/// How long a search waits for lines that the engine has and the disk does not.
+/// How long a search waits for lines that Docker has but that are not stored yet.
 const CATCH_UP_LIMIT: Duration = Duration::from_secs(2);
 const CONTAINERS_AT_ONCE: usize = 16;
-/// While the disk is full, a search takes at most this many lines of a container from the engine.
+/// While the disk is full, a search reads at most this many lines per container from Docker.
 const MOST_UNSTORED_LINES: u32 = 1000;
 const MOST_UNSTORED_BYTES: usize = 1 << 20;
 
-/// By engine id. `None` until the runtime knows the engine's containers.
+/// The followed containers, by Docker container ID. `None` until the runtime has listed the containers.
 #[derive(Default)]
 pub(crate) struct Collector(watch::Sender<Option<BTreeMap<String, Arc<Followed>>>>);
 
-/// What the node and the reader of a container tell each other.
+/// The channels between the node and a container's reader.
 struct Followed {
     orders: watch::Sender<Order>,
     progress: watch::Sender<Progress>,
@@ -46,7 +47,7 @@ struct Followed {
 #[derive(Clone)]
 struct Order {
     container: LoggedContainer,
-    /// How often a new reading was asked for.
+    /// How many times a new read was requested.
     asked: u64,
     is_being_removed: bool,
     is_gone: bool,
@@ -54,11 +55,11 @@ struct Order {
 
 #[derive(Default)]
 struct Progress {
-    /// The latest time of a stored line.
+    /// The latest timestamp of a stored line.
     latest_ns: u64,
-    /// The order at the beginning of the last reading that has ended.
+    /// The request that was current when the last finished read began.
     read_for: Option<Order>,
-    /// Why that reading has failed.
+    /// Why that read failed.
     failure: Option<UserError>,
 }
 
@@ -72,7 +73,7 @@ impl Followed {
         self.orders.borrow().container.id.clone()
     }
 
-    /// Whether the container has ended, and all its lines are stored.
+    /// Returns whether the container has exited and all its lines are stored.
     fn is_complete(&self) -> bool {
         let order = self.orders.borrow().clone();
         let progress = self.progress.borrow();
@@ -89,14 +90,14 @@ impl Collector {
         self.0.borrow().clone().unwrap_or_default()
     }
 
-    /// The engine ids of the containers. `None` while they are not known.
+    /// Returns the Docker container IDs, or `None` while they are unknown.
     pub(crate) fn containers(&self) -> Option<BTreeSet<String>> {
         self.0.borrow().as_ref().map(|all| all.keys().cloned().collect())
     }
 }
 
 impl Logs {
-    /// Takes note of all containers that the engine has now.
+    /// Sets the containers to follow. The list must contain all containers that currently exist.
     pub fn follow(&self, containers: Vec<LoggedContainer>) {
         self.0.collector.0.send_if_modified(|known| {
             let mut has_new = known.is_none();
@@ -109,7 +110,7 @@ impl Logs {
                     continue;
                 };
                 followed.orders.send_if_modified(|order| {
-                    // A reading need not begin anew for another revision.
+                    // A revision change does not require restarting the read.
                     order.container.revision = container.revision.or(order.container.revision);
                     container.revision = order.container.revision;
                     order.is_being_removed &= container.started_at_ms == order.container.started_at_ms;
@@ -122,7 +123,7 @@ impl Logs {
         });
     }
 
-    /// Stores the lines of the containers. It ends only if a reader panics, and must not run twice at a time.
+    /// Stores the containers' log lines. Returns only if a reader panics. Must not run concurrently with itself.
     pub async fn collect(&self) -> Result<(), UserError> {
         let mut changes = self.0.collector.0.subscribe();
         let mut readers = JoinSet::new();
@@ -150,7 +151,8 @@ impl Logs {
         }
     }
 
-    /// Waits, for a limited time, until the last lines of a container that has ended are stored. Its removal deletes the engine's log.
+    /// Waits, with a timeout, until the last lines of an exited container are stored. Removing the container deletes
+    /// its Docker log.
     pub async fn read_to_end(&self, container: &str) {
         let Some(followed) = self.0.collector.all().remove(container) else { return };
         if !followed.orders.borrow().container.has_log || followed.is_complete() {
@@ -164,7 +166,7 @@ impl Logs {
         let reading_ends = async {
             tokio::select! {
                 _ = progress.wait_for(is_read) => {}
-                // The reader of a container that is gone ends without a report.
+                // The reader of a removed container exits without reporting progress.
                 _ = orders.wait_for(|order| order.is_gone) => {}
             }
         };
@@ -173,8 +175,8 @@ impl Logs {
         }
     }
 
-    /// Waits, for a limited time, until all that the `wanted` containers have printed so far is stored. Returns a warning for each of
-    /// which it is not.
+    /// Waits, with a timeout, until everything that the `wanted` containers have printed so far is stored. Returns a
+    /// warning for each container that has not caught up.
     pub(crate) async fn catch_up(&self, wanted: impl Fn(&LoggedContainer) -> bool) -> Vec<String> {
         let deadline = Instant::now() + CATCH_UP_LIMIT;
         let mut known = self.0.collector.0.subscribe();
@@ -192,7 +194,8 @@ impl Logs {
         warnings.into_iter().flatten().collect()
     }
 
-    /// In the place of [`Logs::catch_up`] while the disk is full: the engine's last lines that are not stored. They have no numbers.
+    /// Returns the last lines in Docker's log that are not stored. They have no sequence numbers. Replaces
+    /// [`Logs::catch_up`] while the disk is full.
     pub(crate) async fn unstored(&self, wanted: impl Fn(&LoggedContainer) -> bool) -> Vec<(SeriesName, Entry)> {
         let parts = self.parts();
         let deadline = Instant::now() + CATCH_UP_LIMIT;
@@ -246,7 +249,7 @@ impl Logs {
         };
         let failure = match timeout_at(deadline, caught_up).await {
             Ok(Ok(())) => return None,
-            // Its removal has waited for its lines.
+            // The container's removal waited for its lines to be stored.
             Ok(Err(_)) if followed.is_complete() => return None,
             Ok(Err(error)) => Some(error),
             Err(_) => followed.progress.borrow().failure.clone(),

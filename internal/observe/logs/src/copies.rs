@@ -1,7 +1,7 @@
-//! Sends this node's lines to a second node, and stores those that other nodes send.
+//! Replicates this node's log lines to a second node, and stores the lines that other nodes send.
 //!
-//! Each line goes to one receiver: the next node by id that takes it. So the copies of a series may be spread over several nodes, and overlap
-//! where a receiver has changed. A search puts them together.
+//! Each line goes to one receiver: the next node, by ID, that accepts it. The copies of a log stream may therefore be
+//! spread over several nodes, and overlap where the receiver changed. A search merges them.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,29 +17,30 @@ use crate::error::LogError;
 use crate::shared_disk::{Cursor, blocking};
 use crate::{Logs, is_down};
 
-/// Lines that come within this time travel together.
+/// Lines that arrive within this time are sent together.
 const LINGER: Duration = Duration::from_millis(250);
-/// The pause before lines that no node has taken are offered again.
+/// The delay before retrying lines that no node accepted.
 const PAUSE: Duration = Duration::from_secs(1);
-/// For so long a receiver that has failed comes after all others.
+/// For this long after a failure, a receiver is tried only after all others.
 const AVOIDED_FOR: Duration = Duration::from_secs(60);
-/// Fewer lines are not worth a compressor's memory.
+/// Fewer lines are not worth the compressor's memory.
 const PACKED_FROM_LINES: usize = 64;
 
-/// The node that gets the next lines of `own`. `failed_at` tells when nodes last failed to take lines.
+/// Returns the node that receives the next lines of `own`. `failed_at` holds when each node last failed to accept
+/// lines.
 fn receiver(view: &View, own: NodeId, failed_at: &BTreeMap<NodeId, Instant>) -> Option<Node> {
     let others = view.list::<Node>().filter(|node| node.id != own && !is_down(view, node.id));
     others.min_by_key(|node| (failed_at.get(&node.id), node.id.0.wrapping_sub(own.0))).cloned()
 }
 
-/// Whether another node would get the lines of `own` if all were well.
+/// Returns whether a different node would receive the lines of `own` if all nodes were healthy.
 fn is_stand_in(view: &View, own: NodeId, receiver: &Node) -> bool {
     let distance = |node: &Node| node.id.0.wrapping_sub(own.0);
     view.list::<Node>().any(|node| node.id != own && distance(node) < distance(receiver))
 }
 
 impl Logs {
-    /// Sends each line of this node to a second one. It never ends, and must not run twice at a time.
+    /// Sends each of this node's lines to a second node. Never returns. Must not run concurrently with itself.
     pub async fn send_copies(&self) {
         let mut appended = self.disk().appended();
         let mut copied = Cursor::new();
@@ -71,7 +72,8 @@ impl Logs {
         }
     }
 
-    /// After a start of the daemon, assumes that the usual receiver has all but the journals. New lines would wait behind the rest.
+    /// After a daemon start, assumes that the usual receiver has everything except the journals. Otherwise new lines
+    /// would queue behind all old ones.
     async fn skip_old_lines(&self, copied: &mut Cursor) {
         let journals = self.disk().with(|disk| {
             Ok(Cursor::from_iter(disk.series.iter().map(|(name, series)| (name.to_string(), series.sealed_next()))))
@@ -81,7 +83,7 @@ impl Logs {
         }
     }
 
-    /// Sends the next lines after `copied`, and moves that on. Returns whether there were any.
+    /// Sends the next lines after `copied`, and advances that cursor. Returns whether there were any lines.
     async fn send_next(&self, receiver: &Node, copied: &mut Cursor) -> Result<bool, UserError> {
         let _on_their_way = self.0.copying.lock().await;
         let own = self.parts().node;
@@ -89,7 +91,7 @@ impl Logs {
         if read.is_empty() {
             return Ok(false);
         }
-        // After a start of the daemon the receiver is sent old lines once. Its answer tells how many it has.
+        // After a daemon start, the receiver is sent old lines once. Its response reports how many it already has.
         let encode = move || {
             let block = |(name, entries): (SeriesName, Vec<Entry>)| {
                 let form = if entries.len() < PACKED_FROM_LINES { Form::Plain } else { Form::Packed };
@@ -102,7 +104,8 @@ impl Logs {
         Ok(true)
     }
 
-    /// Stores lines of another node. The answer has the number of each series from which on this node has no line.
+    /// Stores another node's lines. The response contains, for each log stream, the sequence number from which this
+    /// node has no lines.
     pub async fn take_copy(&self, request: v1::CopyLogsRequest) -> Result<v1::LogCursor, UserError> {
         let mut cursor = v1::LogCursor::default();
         for (series, bytes) in request.blocks {

@@ -1,4 +1,4 @@
-//! Keeps all series of a node, its own and its copies, within their room and their time. Blocks.
+//! Keeps all of a node's log streams, including its copies, within the quota and the retention period. Blocking.
 
 use std::collections::btree_map::Entry as Slot;
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,35 +13,35 @@ use jaco_types::{DeploymentName, LogLine, LogStream, NodeId, ServiceName};
 use crate::block::{Entry, Position, Source, State};
 use crate::series::Series;
 
-/// The logs keep this much on a disk that something else has filled, so that the newest lines can tell why.
+/// The logs keep this much space on a disk that something else has filled, so that the newest lines can show why.
 const LEAST_QUOTA_BYTES: u64 = 8 << 20;
-/// With less free no line is stored. It is twice what the store must have for a write.
+/// No lines are stored with less free space than this. It is twice what the state store requires for a write.
 const LEAST_FREE_BYTES: u64 = 64 << 20;
 const HOUR_NS: u64 = 3_600_000_000_000;
 
-/// Where the logs are, and what they may take.
+/// The location and limits of the logs.
 #[derive(Clone)]
 pub struct Options {
-    /// It is made at the first use.
+    /// The log directory, which is created on first use.
     pub folder: PathBuf,
-    /// For the node's own lines and its copies together.
+    /// The quota for the node's own lines and its copies combined.
     pub quota_bytes: u64,
     /// Older lines are deleted within a day.
     pub retention: Duration,
-    /// Measures the disk of the folder.
+    /// Measures the disk that holds the log directory.
     pub space: Arc<dyn Fn() -> Space + Send + Sync>,
 }
 
-/// The room on a disk, in bytes.
+/// Disk space, in bytes.
 #[derive(Debug, Clone, Copy)]
 pub struct Space {
-    /// What is free now.
+    /// The current free space.
     pub free: u64,
-    /// What the logs must leave free.
+    /// The space that the logs must leave free.
     pub reserve: u64,
 }
 
-/// Names a series. Its text is the name of its folder, and its key in a cursor.
+/// Identifies a log stream. Its string form is the name of its directory and its key in a cursor.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct SeriesName {
     pub(crate) deployment: DeploymentName,
@@ -67,25 +67,26 @@ impl SeriesName {
     }
 }
 
-/// New lines of one container.
+/// New lines from one container.
 #[derive(Clone)]
 pub(crate) struct Printed {
     pub(crate) series: SeriesName,
     pub(crate) source: Arc<Source>,
     pub(crate) lines: Vec<LogLine>,
-    /// Where a gap among them begins: the time of the container's last stored line, or of its start.
+    /// The start time of any gap among the lines: the timestamp of the container's last stored line, or else its start
+    /// time.
     pub(crate) gap_since_ns: u64,
-    /// The engine id of the container, and its position after these lines.
+    /// The Docker container ID, and the container's position after these lines.
     pub(crate) position: Option<(String, Position)>,
 }
 
 pub(crate) struct Disk {
     options: Options,
     pub(crate) series: BTreeMap<SeriesName, Series>,
-    /// The least number of a new line: the time of the start in microseconds. So no number is given twice, even if the disk has lost its
-    /// newest lines, while a copy or a reader's cursor still knows them.
+    /// The minimum sequence number for a new line: the daemon's start time in microseconds. No number is therefore
+    /// reused, even if the disk lost its newest lines while a copy or a reader's cursor still refers to them.
     least_number: u64,
-    /// Whether the disk had room for lines when it was last measured.
+    /// Whether the disk had space for more lines when it was last measured.
     had_room: bool,
 }
 
@@ -111,12 +112,12 @@ impl Disk {
         })
     }
 
-    /// The room that all series take.
+    /// Returns the disk space that all log streams use.
     pub(crate) fn bytes(&self) -> u64 {
         self.series.values().map(Series::bytes).sum()
     }
 
-    /// Numbers and stores lines of this node.
+    /// Assigns sequence numbers to this node's lines and stores them.
     pub(crate) fn append(&mut self, printed: Printed) -> io::Result<()> {
         let least_number = self.least_number;
         let series = self.writable(&printed.series)?;
@@ -130,7 +131,8 @@ impl Disk {
         series.append(&entries, State { positions: printed.position.into_iter().collect(), ..State::default() })
     }
 
-    /// Stores the lines of another node that it does not have yet. Returns the number from which on it has none.
+    /// Stores those of another node's lines that are not stored yet. Returns the next sequence number that this node
+    /// lacks.
     pub(crate) fn append_copy(&mut self, name: &SeriesName, mut entries: Vec<Entry>) -> io::Result<u64> {
         let next = self.series.get(name).map_or(0, Series::next);
         entries.retain(|entry| entry.number >= next);
@@ -142,7 +144,7 @@ impl Disk {
         Ok(series.next())
     }
 
-    /// Room is made before a series begins a journal. Until the next one it grows by little.
+    /// Frees space before a log stream starts a new journal. It grows only a little until the next one.
     fn writable(&mut self, name: &SeriesName) -> io::Result<&mut Series> {
         if !self.had_room || self.series.get(name).is_none_or(Series::has_full_journal) {
             self.check_room()?;
@@ -150,9 +152,9 @@ impl Disk {
         self.series_mut(name)
     }
 
-    /// Deletes lines until the rest fits.
+    /// Deletes lines until the rest fit.
     ///
-    /// Errors: [`ErrorKind::StorageFull`] if no more may be stored.
+    /// Errors: [`ErrorKind::StorageFull`] if no more lines may be stored.
     pub(crate) fn check_room(&mut self) -> io::Result<()> {
         let Space { free, reserve } = (self.options.space)();
         let possible = (self.bytes().saturating_add(free)).saturating_sub(reserve.max(LEAST_FREE_BYTES));
@@ -167,7 +169,8 @@ impl Disk {
         if self.had_room { Ok(()) } else { Err(ErrorKind::StorageFull.into()) }
     }
 
-    /// The series with the oldest lines of the service that takes the most room. So a service within its equal share loses no line.
+    /// Returns the log stream with the oldest lines of the service that uses the most space. A service within its equal
+    /// share therefore loses no lines.
     fn next_to_evict(&self) -> Option<SeriesName> {
         let with_lines = || self.series.iter().filter_map(|(name, series)| Some((name, series, series.oldest()?)));
         let mut by_service: BTreeMap<_, u64> = BTreeMap::new();
@@ -179,14 +182,14 @@ impl Disk {
         of_largest.min_by_key(|(.., oldest)| oldest.latest_ns).map(|(name, ..)| name.clone())
     }
 
-    /// Deletes lines that have had their time. It must be called once an hour.
+    /// Deletes lines that are past the retention period. Must be called once an hour.
     ///
-    /// A clock that is far ahead must not take all lines at once. So a call deletes at most the oldest segment, and those that end within
-    /// a day after it.
+    /// A clock that is far ahead must not erase all lines at once, so one call deletes at most the oldest segment and
+    /// the segments that end within a day after it.
     pub(crate) fn expire(&mut self, now_ms: u64) -> io::Result<()> {
         let now_ns = now_ms.saturating_mul(1_000_000);
         let due_ns = now_ns.saturating_sub(u64::try_from(self.options.retention.as_nanos()).unwrap_or(u64::MAX));
-        // A full disk must not keep lines from being deleted.
+        // A full disk must not prevent lines from being deleted.
         let closed =
             self.series.values_mut().try_for_each(|series| series.close_before(now_ns.saturating_sub(24 * HOUR_NS)));
         let oldest_ns = self.series.values().filter_map(Series::first_end_ns).min();
@@ -195,7 +198,7 @@ impl Disk {
         for (name, series) in &mut self.series {
             series.delete_before(before_ns)?;
             if series.delete_if_spent()? {
-                // Copies and cursors still know its numbers.
+                // Copies and cursors still refer to its sequence numbers.
                 self.least_number = self.least_number.max(series.next());
                 spent.push(name.clone());
             }
@@ -204,7 +207,8 @@ impl Disk {
         closed
     }
 
-    /// How far a container's log is stored. After a restore of the cluster that may be known to a series of this node's former id.
+    /// Returns how much of a container's log is stored. After a cluster restore, the position may be in a log stream of
+    /// this node's former ID.
     pub(crate) fn position(&mut self, container: &str) -> Option<Position> {
         let known = self.series.values_mut().filter_map(|series| series.positions().get(container).copied());
         known.max_by_key(|position| position.latest_ns)

@@ -1,4 +1,4 @@
-//! Says why logs cannot be stored, searched or purged, and turns that into a user's error.
+//! Defines the errors of storing, searching and purging logs, and converts them to user errors.
 
 use std::io;
 

@@ -1,8 +1,9 @@
-//! Sends this node's lines to a server outside the cluster, as OTLP over HTTP.
+//! Exports this node's log lines to a server outside the cluster, using OTLP over HTTP.
 //!
-//! The stored logs are the buffer: the export has a cursor in them, which moves when the server has answered. So a server that is away
-//! costs no memory and no line, unless the quota takes it first; then the server gets the gap. A batch whose answer is lost, or that is
-//! under way when the daemon stops, arrives twice.
+//! The stored logs are the buffer: the export keeps a cursor into them, which advances when the server responds. An
+//! unavailable server therefore costs no memory and loses no lines, unless the quota deletes them first, in which case
+//! the server receives the gap. A batch is delivered twice if its response is lost, or if it is in flight when the
+//! daemon stops.
 
 mod otlp;
 mod outcome;
@@ -24,19 +25,19 @@ use crate::shared_disk::{Cursor, blocking};
 use otlp::Batch;
 use outcome::Outcome;
 
-/// Lines that come within this time travel together.
+/// Lines that arrive within this time are sent together.
 const LINGER: Duration = Duration::from_secs(1);
-/// Well below Loki's burst of 6 MB.
+/// Well below Loki's burst limit of 6 MB.
 const LARGEST_BATCH_BYTES: usize = 1 << 20;
-/// The pause after a failure doubles from the first to the longest.
+/// The backoff after a failure doubles from the initial value up to the maximum.
 const FIRST_PAUSE: Duration = Duration::from_secs(1);
 const LONGEST_PAUSE: Duration = Duration::from_secs(60);
-/// Refused lines are reported for this long, also if later ones arrive.
+/// Rejected lines are reported for this long, even if later lines are accepted.
 const REFUSAL_KEPT_MS: u64 = 15 * 60_000;
 
-/// Takes batches of lines.
+/// Receives batches of log lines.
 pub trait Receiver: Send {
-    /// Sends an `ExportLogsServiceRequest` in gzip. The error says why there is no answer.
+    /// Sends a gzip-compressed `ExportLogsServiceRequest`. The error explains why there was no response.
     fn send(&mut self, body: Vec<u8>) -> BoxFuture<'_, Result<Reply, String>>;
 }
 
@@ -46,19 +47,20 @@ impl Receiver for LogServer {
     }
 }
 
-/// Why lines do not reach the server.
+/// Why lines are not reaching the server.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ExportFailure {
-    /// In our own words.
+    /// The reason, in JACO's words rather than the server's.
     pub reason: String,
-    /// The first failure of this row, milliseconds since the Unix epoch.
+    /// The time of the first of the consecutive failures, in milliseconds since the Unix epoch.
     pub since_ms: u64,
-    /// When the server has last refused lines for good. `None`: they wait.
+    /// When the server last rejected lines permanently. `None` if the lines are waiting to be retried.
     refused_at_ms: Option<u64>,
 }
 
 impl Logs {
-    /// Sends each line that this node stores from the first call on. It ends only with an error of the disk, and must not run twice at a time.
+    /// Exports every line that this node stores after the first call. Returns only on a disk error. Must not run
+    /// concurrently with itself.
     pub async fn export(&self, mut receiver: impl Receiver) -> Result<(), UserError> {
         let mut appended = self.disk().appended();
         let mut cursor = self.export_cursor().await?;
@@ -66,7 +68,7 @@ impl Logs {
         let mut backoff = FIRST_PAUSE;
         loop {
             appended.mark_unchanged();
-            // Each attempt reads anew, so that it sends nothing that was purged meanwhile.
+            // Each attempt reads the lines again, so that it sends nothing that was purged in the meantime.
             let own = self.parts().node;
             let read = self.disk().read_after(cursor.clone(), 0, move |name| name.origin == own).await?;
             if read.is_empty() {
@@ -84,7 +86,7 @@ impl Logs {
                 }
                 Outcome::Later { reason, pause } => {
                     self.note_export_failure(reason, false);
-                    // Chance keeps the nodes from coming back together.
+                    // Jitter keeps the nodes from retrying in lockstep.
                     sleep(pause.unwrap_or_default().max(backoff.mul_f64(rand::random_range(0.5..1.0)))).await;
                     backoff = (backoff * 2).min(LONGEST_PAUSE);
                     continue;
@@ -94,20 +96,22 @@ impl Logs {
             most_bytes = (most_bytes + most_bytes / 16 + 1).min(LARGEST_BATCH_BYTES);
             cursor.extend(next);
             self.save_export_cursor(&cursor).await?;
-            // Only lines that have come meanwhile can be few. Others are a backlog, which is sent without a pause.
+            // Only newly arrived lines can make a batch too small. Any others are a backlog, which is sent without
+            // delay.
             if bytes < most_bytes / 16 && appended.has_changed().unwrap_or(false) {
                 sleep(LINGER).await;
             }
         }
     }
 
-    /// Makes a later export begin with the lines of its own time, and not with all that were stored while there was none.
+    /// Deletes the export cursor, so that a later export starts with new lines instead of everything stored while the
+    /// export was disabled.
     pub async fn forget_export(&self) -> Result<(), UserError> {
         let path = self.export_cursor_path();
         blocking(move || if_present(std::fs::remove_file(path)).map(drop)).await
     }
 
-    /// `None` while the export works, or there is none.
+    /// Returns the current export failure, or `None` if the export is working or not configured.
     pub fn export_failure(&self) -> Option<ExportFailure> {
         let now_ms = self.parts().clock.now_ms();
         let is_current = |failure: &ExportFailure| {
@@ -154,7 +158,7 @@ impl Logs {
         Ok(cursor)
     }
 
-    /// On a full disk the export goes on, and a restart repeats more lines.
+    /// If the disk is full, the export continues, and a restart resends more lines.
     async fn save_export_cursor(&self, cursor: &Cursor) -> Result<(), UserError> {
         let path = self.export_cursor_path();
         let cursor = cursor.clone();

@@ -1,26 +1,27 @@
-//! Joins the containers of replicas and of sandboxes into the one list that [`crate::Logs::follow`] takes. Pure.
+//! Combines replica containers and sandbox containers into the single list that [`crate::Logs::follow`] takes. Pure.
 //!
-//! The positions of containers that the list lacks are deleted. So there is no list until the replicas are known.
+//! The positions of containers that are missing from the list are deleted, so no list is produced until the replicas
+//! are known.
 
 use jaco_types::LoggedContainer;
 
 /// The containers whose logs are stored.
 #[derive(Debug, Default)]
 pub struct Followed {
-    /// `None` until the runtime knows them.
+    /// `None` until the runtime has listed them.
     replicas: Option<Vec<LoggedContainer>>,
     sandboxes: Vec<LoggedContainer>,
 }
 
 impl Followed {
-    /// Takes note of the containers of all replicas, and returns the list to follow.
+    /// Sets the containers of all replicas, and returns the list to follow.
     pub fn set_replicas(&mut self, replicas: Vec<LoggedContainer>) -> Vec<LoggedContainer> {
         let all = [replicas.as_slice(), &self.sandboxes].concat();
         self.replicas = Some(replicas);
         all
     }
 
-    /// Takes note of the containers of all sandboxes. Returns the list to follow, if there is one and it has changed.
+    /// Sets the containers of all sandboxes. Returns the list to follow, if it is available and has changed.
     pub fn set_sandboxes(&mut self, sandboxes: Vec<LoggedContainer>) -> Option<Vec<LoggedContainer>> {
         if self.sandboxes == sandboxes {
             return None;

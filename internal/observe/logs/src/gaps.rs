@@ -1,4 +1,4 @@
-//! Keeps gaps in memory until the disk has room for them.
+//! Keeps gaps in memory until the disk has space for them.
 
 use std::collections::VecDeque;
 use std::convert::Infallible;
@@ -13,12 +13,12 @@ use crate::shared_disk::SharedDisk;
 const MOST_WAITING: usize = 1000;
 const RETRY: Duration = Duration::from_secs(30);
 
-/// Each has one line, which is a gap.
+/// The gaps that are not stored yet. Each batch contains a single gap line.
 #[derive(Default)]
 pub(crate) struct WaitingGaps(watch::Sender<VecDeque<Printed>>);
 
 impl WaitingGaps {
-    /// It lengthens a waiting one that has the same source and reason.
+    /// Queues a gap, or extends a queued gap that has the same source and reason.
     pub(crate) fn add(&self, gap: &Printed) {
         let Some(end) = gap.lines.first() else { return };
         let is_alike = |known: &&mut Printed| {

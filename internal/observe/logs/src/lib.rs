@@ -1,19 +1,19 @@
-//! Stores what containers print, keeps a copy on a second node, and searches both (docs/adr/0030).
+//! Stores container output, keeps a copy on a second node, and searches both (docs/adr/0030).
 //!
-//! The lines that one service prints on one node are a *series*. Each line has a number there, and a *cursor* is such a number for each
-//! series. The way of a line:
+//! The lines that one service prints on one node form a *log stream*. Each line has a sequence number in its log
+//! stream, and a *cursor* holds one such number per log stream. A line takes this path:
 //!
-//! 1. The `collector` follows the engine's log of each container, and reads it to its end before the container is removed.
-//! 2. The `disk` stores the line together with the *position* in the engine's log, and deletes the oldest lines of the largest service when
-//!    the room is used up.
-//! 3. `copies` sends it to another node, which stores it under the same series and number.
-//! 4. `search` asks all nodes. Each `scan`s its own series, and its copies of those nodes that do not answer.
-//! 5. `export` sends it to a server outside the cluster, if one is named.
+//! 1. The `collector` follows each container's Docker log, and reads it to the end before the container is removed.
+//! 2. `disk` stores the line together with the *position* in the Docker log, and deletes the oldest lines of the
+//!    largest service when the quota is reached.
+//! 3. `copies` sends the line to another node, which stores it under the same log stream and sequence number.
+//! 4. `search` queries all nodes. Each node `scan`s its own log streams, and its copies from nodes that do not respond.
+//! 5. `export` sends the line to a server outside the cluster, if one is configured.
 //!
 //! Invariants:
-//! - a crash of the daemon loses no line and stores none twice, as long as the engine still has its log;
-//! - where lines are known to be missing a *gap* is stored in their place, which a search turns into a warning;
-//! - nothing goes through raft, and no container waits for its log to be stored, except before its removal.
+//! - A daemon crash neither loses nor duplicates lines, as long as Docker still has the log.
+//! - Where lines are known to be missing, a *gap* is stored in their place, which a search turns into a warning.
+//! - Nothing goes through Raft, and no container waits for its log to be stored, except before it is removed.
 
 mod answers;
 mod block;
@@ -55,41 +55,42 @@ pub use search::Search;
 use collector::Collector;
 use shared_disk::SharedDisk;
 
-/// Steps of searches that run at a time. More would take the processors from containers and consensus.
+/// The maximum number of concurrent search steps. More would take CPU time from containers and consensus.
 const SEARCH_STEPS_AT_ONCE: usize = 2;
-/// How often the room is checked while no line comes, as something else may fill the disk.
+/// How often disk space is checked while no lines arrive, because something else may fill the disk.
 const ROOM_TICK: Duration = Duration::from_secs(60);
 const ROOM_TICKS_IN_AN_HOUR: u32 = 60;
 
-/// Messages, or the error that ends them. Dropping them ends their source.
+/// A stream of messages that may end with an error. Dropping it cancels its source.
 pub type Answers<T> = BoxStream<'static, Result<T, UserError>>;
 
-/// Selects a part of the engine's log of a container.
+/// Selects part of a container's Docker log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Reading {
-    /// Whether to go on with new lines until the container ends.
+    /// Whether to keep streaming new lines until the container exits.
     pub follow: bool,
-    /// From the second of this time on, milliseconds since the Unix epoch.
+    /// The start time, in milliseconds since the Unix epoch. It is rounded down to whole seconds.
     pub since_ms: Option<u64>,
-    /// Only this many of the last lines.
+    /// The number of lines to read from the end of the log.
     pub tail: Option<u32>,
 }
 
 /// The container engine of this node.
 pub trait Engine: Send + Sync + 'static {
-    /// The log of a container of this cluster, in the order in which it was written.
+    /// Reads the log of one of this cluster's containers, in the order in which it was written.
     fn read(&self, container: &str, reading: Reading) -> Answers<LogLine>;
 }
 
-/// The other nodes. A call fails with `unreachable` when the node does not answer, and with `version_incompatible` when it is too old.
+/// The other nodes. A call fails with `unreachable` if the node does not respond, and with `version_incompatible` if
+/// its version is too old.
 pub trait Peers: Send + Sync + 'static {
-    /// [`Logs::search_node`] on that node.
+    /// Calls [`Logs::search_node`] on that node.
     fn search(&self, node: &Node, request: v1::NodeLogSearch) -> Answers<v1::LogsResponse>;
 
-    /// [`Logs::read_engine`] on that node.
+    /// Calls [`Logs::read_engine`] on that node.
     fn read_engine(&self, node: &Node, request: v1::NodeLogsRequest) -> Answers<v1::LogsResponse>;
 
-    /// [`Logs::take_copy`] on that node.
+    /// Calls [`Logs::take_copy`] on that node.
     fn copy<'a>(
         &'a self,
         node: &'a Node,
@@ -97,21 +98,21 @@ pub trait Peers: Send + Sync + 'static {
     ) -> BoxFuture<'a, Result<v1::LogCursor, UserError>>;
 }
 
-/// What [`Logs`] is built from.
+/// The dependencies of [`Logs`].
 pub struct Parts {
     /// This node.
     pub node: NodeId,
-    /// Its name.
+    /// This node's hostname.
     pub hostname: Hostname,
-    /// Tells which nodes and replicas there are.
+    /// The cluster state, which lists the nodes and replicas.
     pub store: Arc<dyn Store>,
-    /// Time.
+    /// The clock.
     pub clock: Arc<dyn Clock>,
-    /// The engine.
+    /// The container engine.
     pub engine: Arc<dyn Engine>,
     /// The other nodes.
     pub peers: Arc<dyn Peers>,
-    /// The place and the limits of the files.
+    /// The location and limits of the log files.
     pub options: Options,
 }
 
@@ -124,14 +125,15 @@ struct Inner {
     disk: SharedDisk,
     collector: Collector,
     gaps: gaps::WaitingGaps,
-    /// Held while lines are on their way to another node.
+    /// Held while lines are being sent to another node.
     copying: Mutex<()>,
     export_failure: watch::Sender<Option<ExportFailure>>,
     turns: Arc<Semaphore>,
 }
 
 impl Logs {
-    /// Touches no file yet. [`Logs::collect`], [`Logs::send_copies`] and [`Logs::keep_limits`] must run.
+    /// Creates the log store without touching any file. The caller must run [`Logs::collect`], [`Logs::send_copies`]
+    /// and [`Logs::keep_limits`].
     pub fn new(parts: Parts) -> Logs {
         let disk = SharedDisk::new(parts.options.clone(), Arc::clone(&parts.clock));
         let turns = Arc::new(Semaphore::new(SEARCH_STEPS_AT_ONCE));
@@ -154,18 +156,19 @@ impl Logs {
         &self.0.disk
     }
 
-    /// Deletes lines that have no room or have had their time. It ends only with an error of the disk.
+    /// Deletes lines that exceed the quota or the retention period. Returns only on a disk error.
     pub async fn keep_limits(&self) -> Result<(), UserError> {
         loop {
             for _ in 0..ROOM_TICKS_IN_AN_HOUR {
                 tokio::time::sleep(ROOM_TICK).await;
-                // The node's status tells of a full disk.
+                // The node status already reports a full disk.
                 unless_full(self.disk().with(disk::Disk::check_room).await)?;
             }
             let logs = self.clone();
             let now_ms = self.parts().clock.now_ms();
             let expire = move |disk: &mut disk::Disk| {
-                // It is asked under the lock, so that no container is new to it that has a position already.
+                // List the containers under the lock, so that the list includes every container that already has a
+                // position.
                 if let Some(containers) = logs.0.collector.containers() {
                     disk.keep_positions(&containers);
                 }

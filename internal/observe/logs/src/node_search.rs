@@ -1,4 +1,4 @@
-//! Answers a search with the lines that this node has.
+//! Serves a search from the log lines stored on this node.
 
 use std::sync::Arc;
 
@@ -17,18 +17,21 @@ use crate::scan::{Scan, Unread};
 use crate::shared_disk::{Cursor, blocking};
 use crate::{Answers, Logs, Reading};
 
-/// When no line is stored for this long, a stream that follows looks whether the disk is full.
+/// If no line is stored for this long, a stream in follow mode checks whether the disk is full.
 const SILENCE: std::time::Duration = std::time::Duration::from_secs(5);
-/// A block may have a hundred thousand short lines, which would not fit into one message.
+/// A block may contain a hundred thousand short lines, which would not fit in one message.
 const LINES_IN_A_MESSAGE: usize = 4096;
 
 impl Logs {
-    /// The first message has no lines, and comes within a few seconds. Later ones come at least as often while a search is at work.
+    /// Searches this node's logs. The first message has no lines and arrives within a few seconds. Later messages
+    /// arrive at least as often while the search is running.
     ///
-    /// Without `follow`: this node's lines, and its copies of those nodes that are not `answering`, in the order of their time. The first
-    /// message has the cursor after them. With `follow`: this node's lines after the request's cursor, as they come.
+    /// Without `follow`, returns this node's lines, and its copies from nodes that are not in `answering`, in
+    /// chronological order. The first message contains the cursor after them. With `follow`, returns this node's lines
+    /// after the request's cursor as they arrive.
     ///
-    /// Errors: `internal` if this node cannot use its files; with `follow`, `disk_full` when it cannot store lines.
+    /// Errors: `internal` if this node cannot access its log files; with `follow`, `disk_full` if it cannot store
+    /// lines.
     pub fn search_node(&self, request: v1::NodeLogSearch) -> Answers<v1::LogsResponse> {
         let logs = self.clone();
         answers_of(|outbox| async move {
@@ -86,8 +89,8 @@ impl Logs {
         Ok(())
     }
 
-    /// Does a step of a search, when few others do. It has a task of its own: a stream whose client does not read is not polled, and would
-    /// keep its turn.
+    /// Runs one search step once a permit is available. The step gets its own task, because a stream whose client is
+    /// not reading is not polled, and would hold on to the permit.
     async fn in_turn<T: Send + 'static>(
         &self,
         step: impl FnOnce() -> std::io::Result<T> + Send + 'static,
@@ -106,7 +109,8 @@ impl Logs {
         let own = self.parts().node;
         let search = request.search.get_or_insert_default();
         let mut cursor = search.after.take().unwrap_or_default().next;
-        // The cursor knows all series that this node had, so any other is new, whatever this node's clock says.
+        // The cursor covers all log streams that this node had, so any other one is new, regardless of this node's
+        // clock.
         if cursor.contains_key(&own.to_string()) {
             search.from_ms = None;
         }
@@ -151,7 +155,7 @@ impl Logs {
         .await
     }
 
-    /// Reads a container's log from the engine, one line a message. Releases without stored logs ask this way.
+    /// Reads a container's log from Docker, one line per message. Releases without stored logs use this call.
     pub fn read_engine(&self, request: &v1::NodeLogsRequest) -> Answers<v1::LogsResponse> {
         let reading = Reading { follow: request.follow, since_ms: request.since_ms, tail: request.tail };
         let replica_id = request.replica_id.clone();
@@ -164,7 +168,7 @@ impl Logs {
     }
 }
 
-/// The files that a search must look at, and the cursor after them.
+/// Returns the files that a search must read, and the cursor after them.
 fn stored(
     disk: &Disk,
     query: &Query,

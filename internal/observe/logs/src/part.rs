@@ -1,4 +1,4 @@
-//! Reads one file of a series, without the lock of the disk. Blocks.
+//! Reads one file of a log stream without holding the disk lock. Blocking.
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -15,28 +15,28 @@ const DAMAGED: &str = "a file of the logs is damaged";
 /// The replicas that have lines in a segment, once a search has read it.
 pub(crate) type KnownReplicas = Arc<OnceLock<BTreeSet<String>>>;
 
-/// Where the bytes of a part are.
+/// Where the bytes of a part are stored.
 pub(crate) enum Place {
     /// A closed segment keeps its name until it is deleted.
     Named(PathBuf, KnownReplicas),
-    /// The file is still written, and will be renamed or replaced. These bytes of it stay as they are.
+    /// A file that is still being written, and will be renamed or replaced. This byte range never changes.
     Open(Arc<File>, Range<u64>),
 }
 
-/// The lines that a file had at one moment.
+/// A snapshot of the lines in one file.
 pub(crate) struct Part {
     pub(crate) place: Place,
     pub(crate) span: Span,
 }
 
-/// A piece of a part.
+/// A block or a gap within a part.
 pub(crate) enum Piece {
     Block(Block),
-    /// Stands for bytes that are no block.
+    /// Represents bytes that belong to no block.
     Gap(Entry),
 }
 
-/// A block whose body is still in its file. It can be read also after that was deleted.
+/// A block whose body has not been read from its file yet. It stays readable even after the file is deleted.
 pub(crate) struct Block {
     pub(crate) header: Header,
     pub(crate) span: Span,
@@ -45,7 +45,7 @@ pub(crate) struct Block {
 }
 
 impl Part {
-    /// Its blocks that have lines, in the order of their numbers.
+    /// Returns the blocks that contain lines, in sequence number order.
     pub(crate) fn pieces(&self) -> io::Result<Vec<Piece>> {
         let (file, range) = match &self.place {
             Place::Open(file, range) => (Arc::clone(file), range.clone()),
@@ -88,7 +88,7 @@ impl Part {
         Ok(pieces)
     }
 
-    /// `None` until it was read.
+    /// Returns the replicas that have lines in this part, or `None` until the part has been read.
     pub(crate) fn replicas(&self) -> Option<&BTreeSet<String>> {
         match &self.place {
             Place::Named(_, known) => known.get(),
@@ -96,7 +96,7 @@ impl Part {
         }
     }
 
-    /// Its lines from a number on. It ends with the block that brings their texts to `enough_bytes`.
+    /// Returns the lines from `number` on, up to the block in which their total text size reaches `enough_bytes`.
     pub(crate) fn entries_from(&self, number: u64, enough_bytes: usize) -> io::Result<Vec<Entry>> {
         let mut entries = Vec::new();
         let mut bytes = 0;
@@ -129,7 +129,7 @@ impl Piece {
         sources.iter().map(|source| source.replica.as_str())
     }
 
-    /// A damaged block gives a gap.
+    /// Returns the lines, or a gap if the block is corrupt.
     pub(crate) fn entries(&self) -> io::Result<Vec<Entry>> {
         Ok(match self {
             Piece::Block(block) => block.header.entries(&block.body()?).unwrap_or_else(|| vec![block.gap()]),
@@ -143,13 +143,13 @@ impl Block {
         read(&self.file, &self.body)
     }
 
-    /// What stands for it if it is damaged.
+    /// Returns the gap that replaces this block if it is corrupt.
     pub(crate) fn gap(&self) -> Entry {
         Entry::lost(self.span, DAMAGED)
     }
 }
 
-/// A file that was cut short reads as zeros from there on, which fail their checksums.
+/// The missing end of a truncated file reads as zeros, which fail the checksums.
 fn read(file: &File, range: &Range<u64>) -> io::Result<Vec<u8>> {
     let mut bytes = vec![0; usize::try_from(range.end - range.start).map_err(io::Error::other)?];
     match file.read_exact_at(&mut bytes, range.start) {

@@ -1,4 +1,4 @@
-//! Removes a text, or all lines, from the logs that this node has of a deployment.
+//! Purges a text, or all lines, from this node's logs of a deployment.
 
 use std::io;
 use std::sync::Arc;
@@ -15,11 +15,11 @@ use crate::series::Series;
 use crate::shared_disk::blocking;
 
 const PURGED: &str = "(purged)";
-/// A shorter text would change many lines by chance, for good.
+/// A shorter text would irreversibly change many unrelated lines.
 const LEAST_TEXT_BYTES: usize = 4;
 const MOST_TEXTS: usize = 200;
 
-/// Refuses a request that would remove more than it means to.
+/// Rejects a request that would purge more than intended.
 pub fn check_purge(request: &v1::PurgeLogsRequest) -> Result<(), UserError> {
     if request.texts.is_empty() != request.all_lines {
         return Err(LogError::UnclearPurge.into());
@@ -34,9 +34,9 @@ pub fn check_purge(request: &v1::PurgeLogsRequest) -> Result<(), UserError> {
 }
 
 impl Logs {
-    /// Purges this node's own lines and its copies. The answer counts the own lines that had a text.
+    /// Purges this node's own lines and its copies. The response counts only the node's own lines that matched.
     ///
-    /// A copy may reach a node just after its purge. So all nodes must purge, and when they have, purge again.
+    /// A copy may reach a node just after its purge, so all nodes must purge, and then purge a second time.
     pub async fn purge(&self, request: v1::PurgeLogsRequest) -> Result<v1::PurgedLogs, UserError> {
         check_purge(&request)?;
         let request = Arc::new(request);
@@ -66,7 +66,7 @@ impl Logs {
                 }
             }
         }
-        // Lines that were read before the purge must have arrived when the next pass begins.
+        // Copies of lines that were read before the purge must be delivered before the next pass begins.
         drop(self.0.copying.lock().await);
         Ok(purged)
     }
@@ -81,9 +81,10 @@ impl Logs {
     }
 }
 
-/// The blocks of a segment without the texts, and the number of lines that had one. `None` if nothing must change.
+/// Returns a segment's blocks with the texts redacted, and the number of matching lines, or `None` if nothing needs to
+/// change.
 ///
-/// A damaged block may have a text too, so only its gap stays.
+/// A corrupt block may also contain one of the texts, so only its gap is kept.
 fn without(part: &Part, texts: &[String]) -> io::Result<Option<(Vec<u8>, u64)>> {
     let pieces = part.pieces()?;
     let has_text = |line: &str| texts.iter().any(|text| line.contains(text));
@@ -100,7 +101,7 @@ fn without(part: &Part, texts: &[String]) -> io::Result<Option<(Vec<u8>, u64)>> 
     for piece in &pieces {
         let mut entries = piece.entries()?;
         for entry in entries.iter_mut().filter(|entry| has_text(&entry.line.text)) {
-            // One text may be a part of another.
+            // One text may be a substring of another.
             let mut longest_first = Vec::from_iter(texts);
             longest_first.sort_by_key(|text| std::cmp::Reverse(text.len()));
             entry.line.text =

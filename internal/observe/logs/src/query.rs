@@ -1,4 +1,4 @@
-//! Decides which lines a search wants. Pure.
+//! Decides which log lines match a search. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,7 +14,7 @@ use crate::error::LogError;
 
 const MOST_TEXT_BYTES: usize = 4096;
 const MOST_FIELDS: usize = 16;
-/// The time of a match grows with the length of the line times the size of the automaton, and never faster.
+/// Matching time grows at most with the line length times the automaton size.
 const MOST_AUTOMATON_BYTES: usize = 256 << 10;
 
 enum Text {
@@ -23,7 +23,7 @@ enum Text {
     Expression(Regex),
 }
 
-/// A search that was checked.
+/// A validated search.
 pub(crate) struct Query {
     deployment: String,
     service: String,
@@ -31,14 +31,14 @@ pub(crate) struct Query {
     pub(crate) since_ns: u64,
     until_ns: u64,
     revision: Option<u64>,
-    /// Without the gaps, which are always wanted.
+    /// The selected output streams. Gaps are not listed, because they always match.
     streams: Vec<LogStream>,
     text: Text,
     fields: Vec<v1::LogField>,
     pub(crate) tail: Option<u32>,
-    /// The present replicas, with their services.
+    /// The current replicas, with their services.
     replicas: BTreeMap<String, String>,
-    /// The services whose former replicas count for the tail. `None`: all.
+    /// The services whose former replicas count toward the tail. `None` means all services.
     with_former: Option<BTreeSet<String>>,
 }
 
@@ -73,7 +73,7 @@ impl Query {
         self.replica.is_empty() || replica == self.replica
     }
 
-    /// The gaps of a whole service have no replica.
+    /// Gaps that apply to a whole service have no replica.
     fn wants_source(&self, source: &Source) -> bool {
         source.replica.is_empty()
             || (self.wants_replica(&source.replica) && self.revision.is_none_or(|revision| revision == source.revision))
@@ -83,7 +83,7 @@ impl Query {
         self.streams.contains(&LogStream::Stdout)
     }
 
-    /// False if no line of a block can be wanted.
+    /// Returns false if no line in the block can match.
     pub(crate) fn wants_block(&self, header: &Header) -> bool {
         self.streams.iter().chain([&LogStream::Lost]).any(|stream| header.has(*stream))
             && header.sources.iter().any(|source| self.wants_source(source))
@@ -97,7 +97,7 @@ impl Query {
         !matches!(self.text, Text::Any) || !self.fields.is_empty()
     }
 
-    /// False if none of these lines can be wanted.
+    /// Returns false if none of these lines can match.
     pub(crate) fn may_match(&self, lines: &[u8]) -> bool {
         match &self.text {
             Text::Plain(finder) => finder.find(lines).is_some(),
@@ -105,7 +105,7 @@ impl Query {
         }
     }
 
-    /// A gap is wanted whatever its text, as the lines that it stands for might have matched.
+    /// A gap matches regardless of its text, because the missing lines might have matched.
     pub(crate) fn wants(&self, line: &Candidate<'_>) -> bool {
         line.time_ns >= self.since_ns
             && line.since_ns < self.until_ns
@@ -134,8 +134,8 @@ impl Query {
         })
     }
 
-    /// The lines that share one tail: those of a present replica, or those of all former replicas of a service. `None` for lines that a
-    /// tail leaves out.
+    /// Returns the group of lines that share one tail: those of a current replica, or those of all former replicas of a
+    /// service. Returns `None` for lines that a tail excludes.
     pub(crate) fn tail_group<'a>(&self, service: &'a str, replica: &'a str) -> Option<&'a str> {
         if !self.replica.is_empty() || self.replicas.contains_key(replica) {
             return self.wants_replica(replica).then_some(replica);
@@ -143,7 +143,7 @@ impl Query {
         self.with_former.as_ref().is_none_or(|services| services.contains(service)).then_some(service)
     }
 
-    /// All groups that lines of a service can be in.
+    /// Returns all groups that a service's lines can belong to.
     pub(crate) fn tail_groups<'a>(&'a self, service: &'a str) -> Vec<&'a str> {
         if !self.replica.is_empty() {
             return vec![&self.replica];
@@ -180,13 +180,13 @@ fn text_of(search: &v1::LogSearch) -> Result<Text, UserError> {
         let Some(drawn) = error.syntax_error().map(ToString::to_string) else {
             return LogError::ExpressionTooLarge.into();
         };
-        // The library draws the place above its last line.
+        // The library's message points at the error position, and ends with the description.
         let problem = drawn.lines().last().unwrap_or_default().trim_start_matches("error: ");
         LogError::InvalidExpression(problem.to_owned()).into()
     })
 }
 
-/// A dot leads into an object, unless a key has it.
+/// Looks up a dotted path. A dot descends into an object, unless a key contains the dot.
 fn value_at<'v>(value: &'v Value, path: &str) -> Option<&'v Value> {
     let object = value.as_object()?;
     let inner = |(at, _)| value_at(object.get(path.get(..at)?)?, path.get(at + 1..)?);

@@ -1,4 +1,4 @@
-//! Stores lines that no container has printed: those of builds, and the failed requests of the ingress.
+//! Stores log lines that do not come from a container: build output and failed ingress requests.
 
 use std::sync::Arc;
 
@@ -12,18 +12,18 @@ use crate::disk::{Printed, SeriesName};
 pub struct Subject {
     /// The deployment.
     pub deployment: DeploymentName,
-    /// The service, among whose lines it is stored.
+    /// The service whose logs the line is stored with.
     pub service: ServiceName,
-    /// Without one, the name of the line's stream takes its place.
+    /// The replica. If `None`, the name of the line's output stream is used instead.
     pub replica: Option<ReplicaId>,
-    /// 0 if there is none.
+    /// The revision, or 0 if there is none.
     pub revision: u64,
 }
 
 impl Logs {
-    /// Stores lines of one stream, of some hundred kilobytes at most.
+    /// Stores lines from one output stream, at most a few hundred kilobytes in total.
     ///
-    /// Errors: `disk_full`, or `internal` for another error of the disk. A gap is stored for them later.
+    /// Errors: `disk_full`, or `internal` for any other disk error. A gap is stored for the lines later.
     pub async fn record(&self, subject: Subject, lines: Vec<LogLine>) -> Result<(), UserError> {
         let (parts, Subject { deployment, service, replica, revision }) = (self.parts(), subject);
         let (Some(first), Some(last)) = (lines.first(), lines.last()) else { return Ok(()) };
@@ -38,7 +38,7 @@ impl Logs {
             let what = if stream == LogStream::Build { "the output of a build" } else { "failed requests" };
             let text = format!("{what} could not be stored: {}", error.message);
             let lines = vec![LogLine { time_ns, stream: LogStream::Lost, text }];
-            // It concerns the whole service, so that a search finds it whatever source it asks for.
+            // The gap applies to the whole service, so that a search finds it regardless of the requested source.
             self.0.gaps.add(&Printed { series, source: Arc::default(), lines, gap_since_ns: since_ns, position: None });
         })
     }

@@ -1,6 +1,7 @@
-//! Gives the lines of a node's files that a search wants, in the order of their time. Blocks.
+//! Yields the lines in a node's log files that match a search, in chronological order. Blocking.
 //!
-//! Lines are stored as they came, so files and blocks overlap in time. A file or block is read when the scan reaches its earliest time.
+//! Lines are stored in arrival order, so files and blocks overlap in time. A file or block is read when the scan
+//! reaches its earliest timestamp.
 
 mod tail;
 
@@ -17,10 +18,10 @@ use crate::part::{Block, Part, Piece};
 use crate::query::Query;
 use tail::Tail;
 
-/// A step ends after this time or with this much text, so that searches take turns, and one that is not wanted any more ends.
+/// A step ends after this time or this much text, so that searches interleave and a canceled search stops.
 const STEP_TIME: Duration = Duration::from_millis(100);
 const STEP_BYTES: usize = 256 << 10;
-/// If more lines wait for their turn, they are given out although a block that is still unread may have earlier ones.
+/// If more than this is buffered, lines are emitted even though an unread block may contain earlier ones.
 const MOST_WAITING_BYTES: usize = 32 << 20;
 
 /// Lines that the scan has not read yet.
@@ -28,14 +29,14 @@ pub(crate) struct Unread {
     series: Arc<SeriesName>,
     span: Span,
     content: Content,
-    /// The groups of a tail whose lines are taken from it. `None`: all lines.
+    /// The tail groups whose lines are selected. `None` selects all lines.
     groups: Option<BTreeSet<String>>,
 }
 
 enum Content {
     Part(Part),
     Block(Box<Block>),
-    /// One that no file has.
+    /// A line that is not in any file.
     Line(Entry),
 }
 
@@ -49,7 +50,7 @@ impl Unread {
     }
 }
 
-/// The pieces of a part that may have wanted lines.
+/// Returns the pieces of a part that may contain matching lines.
 fn pieces(series: &Arc<SeriesName>, part: &Part, query: &Query) -> io::Result<Vec<Unread>> {
     let unread = |piece: Piece| match piece {
         Piece::Gap(gap) => Some(Unread::line(series, gap)),
@@ -64,7 +65,7 @@ fn pieces(series: &Arc<SeriesName>, part: &Part, query: &Query) -> io::Result<Ve
     Ok(part.pieces()?.into_iter().filter(|piece| query.overlaps(piece.span())).filter_map(unread).collect())
 }
 
-/// A damaged block gives a gap.
+/// Returns the matching lines, or a gap if the block is corrupt.
 fn wanted_entries(block: &Block, query: &Query) -> io::Result<Vec<Entry>> {
     let body = block.body()?;
     let selected = block.header.texts(&body).and_then(|texts| {
@@ -80,18 +81,18 @@ fn size(entry: &Entry) -> usize {
     size_of::<Entry>() + entry.line.text.len()
 }
 
-/// The wanted lines of one block, in the order of their time.
+/// The matching lines of one block, in chronological order.
 type Sorted = (Arc<SeriesName>, VecDeque<Entry>);
 
 pub(crate) struct Scan {
     query: Arc<Query>,
-    /// While the scan looks for the blocks of a tail.
+    /// Set while the scan is searching for the blocks of a tail.
     tail: Option<Tail>,
-    /// How many more lines of each group come before its tail.
+    /// How many more lines of each group precede its tail.
     surplus: BTreeMap<String, u64>,
-    /// By earliest time. The last number of both keys only tells equal ones apart.
+    /// Keyed by earliest timestamp. In this map and the next, the last number in the key only breaks ties.
     unread: BTreeMap<(u64, u64), Unread>,
-    /// By the time and number of their first lines.
+    /// Keyed by the timestamp and sequence number of the first line.
     waiting: BTreeMap<(u64, u64, u64), Sorted>,
     waiting_bytes: usize,
     serial: u64,
@@ -113,7 +114,7 @@ impl Scan {
         self.tail.is_none() && self.unread.is_empty() && self.waiting.is_empty()
     }
 
-    /// The next lines, which may be none.
+    /// Returns the next lines, which may be none.
     pub(crate) fn step(&mut self) -> io::Result<Vec<(Arc<SeriesName>, Entry)>> {
         let began = Instant::now();
         let mut found = Vec::new();

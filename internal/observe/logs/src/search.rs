@@ -1,7 +1,7 @@
-//! Answers a client's search with the lines of all nodes.
+//! Serves a client's search with the log lines of all nodes.
 //!
-//! Each node that answers gives its own lines, and its copies of those that do not. A node without stored logs, because it runs an older
-//! release or its disk is full, gives what the engine has of its present containers.
+//! Each responding node returns its own lines, and its copies from nodes that do not respond. A node without stored
+//! logs, because it runs an older release or its disk is full, returns the Docker logs of its current containers.
 
 mod client;
 mod engine_feed;
@@ -22,22 +22,22 @@ use crate::query::Query;
 use crate::{Answers, Logs};
 use client::Client;
 
-/// How far back a search goes when the client does not say.
+/// How far back a search goes by default.
 const DEFAULT_SINCE: Duration = Duration::from_secs(300);
-/// A node gives its first answer within this time, or counts as missing.
+/// A node counts as missing unless it sends its first response within this time.
 const FIRST_ANSWER_LIMIT: Duration = Duration::from_secs(5);
 
-/// What all parts of one search share.
+/// The state that all parts of one search share.
 struct Asked {
     logs: Logs,
-    /// What each node is asked.
+    /// The request sent to each node.
     request: v1::NodeLogSearch,
     query: Arc<Query>,
-    /// The node of the run that is asked for. No other has its lines, but for their copy.
+    /// The node of the requested job run. No other node has its lines, except as a copy.
     only_node: Option<NodeId>,
 }
 
-/// A search whose nodes have begun to answer.
+/// A search whose nodes have started responding.
 pub struct Search {
     asked: Asked,
     stored: Option<opening::Opened>,
@@ -47,9 +47,9 @@ pub struct Search {
 }
 
 impl Logs {
-    /// Begins a search. The caller has checked the client's rights.
+    /// Starts a search. The caller must have checked the client's permissions.
     ///
-    /// Errors: `validation_failed` for a text or a field that cannot be used.
+    /// Errors: `validation_failed` for an invalid text or field.
     pub async fn search(&self, request: v1::LogsRequest) -> Result<Search, UserError> {
         let follows = request.follow;
         let takes_batches = request.search.is_some();
@@ -65,12 +65,13 @@ impl Logs {
 }
 
 impl Search {
-    /// Whether some node has stored lines of the deployment or service.
+    /// Returns whether any node has stored lines for the deployment or service.
     pub fn has_series(&self) -> bool {
         self.stored.as_ref().is_some_and(opening::Opened::has_series)
     }
 
-    /// The stored lines in the order of their time. With `follow` then the new ones as they come, until the deployment is deleted.
+    /// Returns the stored lines in chronological order. With `follow`, then streams new lines until the deployment is
+    /// deleted.
     pub fn answers(self) -> Answers<v1::LogsResponse> {
         let Search { mut asked, stored, follows, takes_batches, began_ms } = self;
         answers_of(move |outbox| async move {
@@ -84,7 +85,7 @@ impl Search {
                 client.send(Vec::new(), Some(opened.cursor.clone())).await;
                 let search = asked.request.search.get_or_insert_default();
                 search.after = Some(v1::LogCursor { next: opened.cursor });
-                // Lines without a cursor go on from here.
+                // Lines without a cursor resume from this time.
                 search.from_ms = search.from_ms.max(Some(began_ms.max(last_ms.saturating_add(1))));
                 missing = opened.warned_of;
             }
@@ -98,15 +99,15 @@ impl Search {
     }
 }
 
-/// Fixes the time from which the search begins, and names the replicas that a tail counts by.
+/// Builds the per-node request: fixes the start time of the search, and lists the replicas that a tail is counted by.
 fn for_nodes(view: &View, request: v1::LogsRequest, now_ms: u64) -> v1::NodeLogSearch {
     let mut search = request.search.unwrap_or_default();
     let since_ms = request.since_ms.unwrap_or(DEFAULT_SINCE.as_millis() as u64);
     search.from_ms = search.from_ms.max(Some(now_ms.saturating_sub(since_ms)));
-    // The runs of a deployment that was deleted and applied again have the ids of earlier ones.
+    // After a deployment is deleted and applied again, its job runs reuse the IDs of earlier runs.
     search.from_ms = search.from_ms.max(run_of(view, &request.replica_id).and_then(earliest_line_ms));
     let present = || view.list::<ReplicaObserved>().filter(|replica| replica.deployment.as_str() == request.deployment);
-    // A container that is being replaced keeps the id of its replica in its lines.
+    // The lines of a container that is being replaced keep its original replica ID.
     let replaced = present().find(|replica| replica.id.old_copy().is_ok_and(|old| old.as_str() == request.replica_id));
     let spec = DeploymentName::new(&request.deployment).ok().and_then(|name| view.active_spec(&name));
     let services = spec.into_iter().flat_map(|spec| spec.services.keys());
@@ -129,19 +130,19 @@ fn for_nodes(view: &View, request: v1::LogsRequest, now_ms: u64) -> v1::NodeLogS
     }
 }
 
-/// The replica with this id, if it is the run of a job.
+/// Returns the replica with this ID, if it is a job run.
 fn run_of<'v>(view: &'v View, replica: &str) -> Option<&'v ReplicaObserved> {
     if view.get::<ReplicaDesired>(replica)?.is_run() { view.get::<ReplicaObserved>(replica) } else { None }
 }
 
-/// The engine notes a start after the process has printed its first lines.
+/// Docker records the start time after the process has printed its first lines.
 fn earliest_line_ms(run: &ReplicaObserved) -> Option<u64> {
     let first_ms = run.history.iter().map(|change| change.at_ms).chain(run.started_at_ms).min()?;
     Some(first_ms.saturating_sub(2000))
 }
 
 impl Asked {
-    /// Asks one node, which may be this one.
+    /// Queries one node, which may be this one.
     fn ask(&self, node: &Node, request: v1::NodeLogSearch) -> Answers<v1::LogsResponse> {
         if node.id == self.logs.parts().node {
             return self.logs.search_node(request);
@@ -149,7 +150,7 @@ impl Asked {
         self.logs.parts().peers.search(node, request)
     }
 
-    /// The replicas on a node that the search is about.
+    /// Returns the replicas on a node that the search selects.
     fn replicas_on<'v>(&self, view: &'v View, node: &Node) -> Vec<&'v ReplicaObserved> {
         let is_wanted = |replica: &&ReplicaObserved| {
             self.query.wants_service(replica.deployment.as_str(), replica.service.as_str())
@@ -159,7 +160,7 @@ impl Asked {
     }
 }
 
-/// Whether the first answer of a node says that its logs must come from its engine.
+/// Returns whether a node's first response means that its logs must be read from Docker.
 fn has_no_stored_logs(error: &UserError) -> bool {
     use jaco_types::ErrorCode::{DiskFull, Internal, VersionIncompatible};
     matches!(error.code, VersionIncompatible | DiskFull | Internal)

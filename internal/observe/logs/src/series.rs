@@ -1,12 +1,13 @@
-//! Keeps the files of one series: the lines that the containers of one service have printed on one node. Blocks.
+//! Manages the files of one log stream: the lines that one service's containers printed on one node. Blocking.
 //!
-//! | file | |
+//! | File | Content |
 //! |---|---|
-//! | `journal` | The newest lines, as they came, in plain blocks. A line and its container's position are one write, so a crash cannot part them. |
-//! | `current` | Packed blocks. A full journal becomes one of them, and is then replaced by one that has only the state. |
-//! | `FIRST-NEXT-EARLIEST-LATEST` | A closed segment, named after its [`Span`] in hex. Lines are deleted a segment at a time. |
+//! | `journal` | The newest lines in arrival order, in uncompressed blocks. A line and its container's position are stored in one write, so a crash cannot separate them. |
+//! | `current` | Compressed blocks. A full journal becomes one such block, and is then replaced by a journal that contains only the state. |
+//! | `FIRST-NEXT-EARLIEST-LATEST` | A closed segment, named after its [`Span`] in hex. Lines are deleted one segment at a time. |
 //!
-//! Only a purge is synced. The engine does not sync its logs either, and each sync would delay those of the store.
+//! Only a purge is synced to disk. Docker does not sync its logs either, and each sync would delay the syncs of the
+//! state store.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fs::{self, File};
@@ -22,11 +23,11 @@ use crate::part::{KnownReplicas, Part, Place};
 
 const JOURNAL: &str = "journal";
 const CURRENT: &str = "current";
-/// The next content of a file that is replaced.
+/// The temporary file that holds the new content of a file being replaced.
 const NEW: &str = "new";
-/// Smaller blocks take up to three times the room; larger ones gain next to nothing.
+/// Smaller blocks use up to three times the disk space, and larger ones gain almost nothing.
 const FULL_JOURNAL_BYTES: u64 = 256 << 10;
-/// What the folder and the ends of its files take on a usual disk.
+/// The space that the directory and the partly filled last disk blocks of its files use on a typical disk.
 const OVERHEAD_BYTES: u64 = 8 << 10;
 
 struct Segment {
@@ -52,7 +53,7 @@ impl Segment {
 #[derive(Default)]
 struct Journal {
     bytes: u64,
-    /// The blocks with lines that no segment has yet, each with its offset.
+    /// The blocks whose lines are not in a segment yet, each with its offset.
     blocks: Vec<(Span, u64)>,
 }
 
@@ -66,7 +67,7 @@ pub(crate) struct Series {
     folder: PathBuf,
     /// A segment is closed at this size.
     segment_bytes: u64,
-    /// The oldest first.
+    /// The closed segments, oldest first.
     closed: VecDeque<Segment>,
     current: Option<Segment>,
     journal: Journal,
@@ -75,7 +76,7 @@ pub(crate) struct Series {
 }
 
 impl Series {
-    /// Makes the folder if there is none, and cuts off what a crash has left half written.
+    /// Creates the directory if necessary, and truncates anything that a crash left partially written.
     pub(crate) fn open(folder: PathBuf, segment_bytes: u64) -> io::Result<Series> {
         create_private_directory(&folder)?;
         let mut closed = Vec::new();
@@ -101,17 +102,17 @@ impl Series {
             let latest_ns = series.journal.span().map_or(earliest_ns, |span| span.earliest_ns);
             let lost = Span { first: sealed_next, next: series.state.sealed_next, earliest_ns, latest_ns };
             let gap = Entry::lost(lost, "they had not reached the disk when the node stopped");
-            // On a full disk the next start writes the gap.
+            // If the disk is full, the next start writes the gap.
             drop(series.write_packed(&[gap]));
         }
         series.state.sealed_next = series.state.sealed_next.max(sealed_next);
-        // A crash may have come between the writing of a block and the end of its journal.
+        // A crash may have occurred between writing a block and replacing its journal.
         series.journal.blocks.retain(|(span, _)| span.first >= series.state.sealed_next);
         series.next = series.journal.span().map_or(series.state.sealed_next, |span| span.next);
         Ok(series)
     }
 
-    /// Returns whether there is such a file.
+    /// Returns whether the file exists.
     fn recover_current(&mut self) -> io::Result<bool> {
         let path = self.folder.join(CURRENT);
         let Some(bytes) = if_present(fs::read(&path))? else { return Ok(false) };
@@ -122,8 +123,9 @@ impl Series {
         Ok(true)
     }
 
-    /// Ends the journal after its last intact block. Later lines are read from the engine again, as their positions go with them. Damage
-    /// before that block shows as a gap when it is read. Returns whether the first block is intact.
+    /// Truncates the journal after its last intact block. Later lines are read from Docker again, because their
+    /// positions are dropped with them. Corruption before that block appears as a gap when it is read. Returns whether
+    /// the first block is intact.
     fn recover_journal(&mut self) -> io::Result<bool> {
         let path = self.folder.join(JOURNAL);
         let Some(bytes) = if_present(fs::read(&path))? else { return Ok(false) };
@@ -156,27 +158,27 @@ impl Series {
         self.closed.iter().chain(&self.current)
     }
 
-    /// No line has this number or a higher one.
+    /// Returns the next sequence number. All stored lines have lower numbers.
     pub(crate) fn next(&self) -> u64 {
         self.next
     }
 
-    /// The lines from this number on are in the journal.
+    /// Returns the sequence number from which lines are in the journal.
     pub(crate) fn sealed_next(&self) -> u64 {
         self.state.sealed_next
     }
 
-    /// The room that it takes.
+    /// Returns the disk space used.
     pub(crate) fn bytes(&self) -> u64 {
         OVERHEAD_BYTES + self.journal.bytes + self.segments().map(|segment| segment.bytes).sum::<u64>()
     }
 
-    /// The lines of its oldest file.
+    /// Returns the span of the oldest file.
     pub(crate) fn oldest(&self) -> Option<Span> {
         self.segments().next().map(|segment| segment.span).or_else(|| self.journal.span())
     }
 
-    /// The gap for the lines that were deleted for room.
+    /// Returns the gap for the lines that were deleted to free disk space.
     pub(crate) fn eviction_gap(&self) -> Option<Entry> {
         let reason = "they were deleted, as the logs had reached log_quota or the disk was nearly full";
         self.state.evicted.map(|span| Entry::lost(span, reason))
@@ -191,12 +193,13 @@ impl Series {
         self.state.positions_lost_at_ns
     }
 
-    /// Whether the next lines begin a new journal.
+    /// Returns whether the next lines start a new journal.
     pub(crate) fn has_full_journal(&self) -> bool {
         self.journal.bytes >= FULL_JOURNAL_BYTES
     }
 
-    /// The numbers must rise, from [`Series::next`] on. After an error neither the lines nor the positions are stored.
+    /// The sequence numbers must increase, starting at [`Series::next`] or later. On error, neither the lines nor the
+    /// positions are stored.
     pub(crate) fn append(&mut self, entries: &[Entry], change: State) -> io::Result<()> {
         if self.has_full_journal() {
             self.seal()?;
@@ -206,7 +209,7 @@ impl Series {
 
     fn write_plain(&mut self, entries: &[Entry], mut change: State) -> io::Result<()> {
         if self.journal.bytes == 0 {
-            // With a first block, nothing else shows the next start that positions are lost.
+            // Once the journal has a first block, nothing else tells the next start that positions were lost.
             change.positions_lost_at_ns = self.state.positions_lost_at_ns;
         }
         let block = block::encode(entries, Form::Plain, Some(change.clone()))?;
@@ -236,7 +239,7 @@ impl Series {
         Ok(())
     }
 
-    /// The old file is not emptied, as searches may still read it.
+    /// The old file is replaced rather than truncated, because searches may still be reading it.
     fn begin_journal(&mut self) -> io::Result<()> {
         self.journal.blocks.clear();
         self.state.sealed_next = self.next;
@@ -256,7 +259,7 @@ impl Series {
         Ok(())
     }
 
-    /// Closes the files that have a line from before this time, so that those of a quiet service can be deleted in their time too.
+    /// Closes the files that contain a line older than `time_ns`, so that a quiet service's lines also expire on time.
     pub(crate) fn close_before(&mut self, time_ns: u64) -> io::Result<()> {
         let is_old = |span: Span| span.earliest_ns < time_ns;
         if self.journal.span().is_some_and(is_old) {
@@ -268,7 +271,7 @@ impl Series {
         Ok(())
     }
 
-    /// Deletes the lines of its oldest file, and notes the gap.
+    /// Deletes the lines in the oldest file, and records the gap.
     pub(crate) fn evict_oldest(&mut self) -> io::Result<()> {
         let Some(oldest) = self.oldest() else { return Ok(()) };
         self.state.evicted = Some(self.state.evicted.map_or(oldest, |before| before.with(oldest)));
@@ -288,12 +291,12 @@ impl Series {
         Ok(())
     }
 
-    /// The earliest time at which one of its closed segments ends.
+    /// Returns the earliest end time of any closed segment.
     pub(crate) fn first_end_ns(&self) -> Option<u64> {
         self.closed.iter().map(|segment| segment.span.latest_ns).min()
     }
 
-    /// Deletes the closed segments whose lines are all from before this time.
+    /// Deletes the closed segments whose lines are all older than `time_ns`.
     pub(crate) fn delete_before(&mut self, time_ns: u64) -> io::Result<()> {
         let is_due = |segment: &Segment| segment.span.latest_ns < time_ns;
         while let Some((index, segment)) = self.closed.iter().enumerate().find(|(_, segment)| is_due(segment)) {
@@ -304,7 +307,7 @@ impl Series {
         Ok(())
     }
 
-    /// Deletes all lines. The positions stay, so that the engine's lines are not stored again.
+    /// Deletes all lines. The positions are kept, so that the lines are not read from Docker again.
     pub(crate) fn delete_all(&mut self) -> io::Result<()> {
         self.begin_journal()?;
         while self.segments().next().is_some() {
@@ -313,7 +316,7 @@ impl Series {
         self.sync()
     }
 
-    /// Deletes the folder if it has no lines, and no container can print any. Returns whether it has done so.
+    /// Deletes the directory if it has no lines and no container can add any. Returns whether it was deleted.
     pub(crate) fn delete_if_spent(&self) -> io::Result<bool> {
         if self.oldest().is_some() || self.state.evicted.is_some() || !self.state.positions.is_empty() {
             return Ok(false);
@@ -321,7 +324,7 @@ impl Series {
         if_present(fs::remove_dir_all(&self.folder)).map(|_| true)
     }
 
-    /// Puts all lines into closed segments, and returns those.
+    /// Moves all lines into closed segments, and returns those segments.
     pub(crate) fn close_all(&mut self) -> io::Result<Vec<Part>> {
         self.seal()?;
         self.close_current()?;
@@ -329,7 +332,8 @@ impl Series {
         self.parts()
     }
 
-    /// Gives a closed segment other blocks with the same span, unless it was deleted meanwhile.
+    /// Replaces the blocks of a closed segment with others that have the same span, unless the segment was deleted in
+    /// the meantime.
     pub(crate) fn replace_segment(&mut self, span: Span, blocks: &[u8]) -> io::Result<()> {
         let Some(segment) = self.closed.iter_mut().find(|segment| segment.span == span) else { return Ok(()) };
         let file = AtomicFile::create(&self.folder.join(NEW), 0o666)?;
@@ -343,13 +347,13 @@ impl Series {
         File::open(&self.folder)?.sync_all()
     }
 
-    /// All lines that it has now.
+    /// Returns a snapshot of all lines.
     pub(crate) fn parts(&self) -> io::Result<Vec<Part>> {
         let closed = self.closed.iter().map(|segment| self.closed_part(segment));
         Ok(closed.chain(self.current_part()?).chain(self.journal_from(0)?).collect())
     }
 
-    /// The first file that has a line from this number on, leaving out segments that end before `since_ns`.
+    /// Returns the first file that has a line at or after `number`, skipping segments that end before `since_ns`.
     pub(crate) fn part_from(&self, number: u64, since_ns: u64) -> io::Result<Option<Part>> {
         let is_wanted = |segment: &&Segment| segment.span.next > number && segment.span.latest_ns >= since_ns;
         if let Some(segment) = self.closed.iter().find(is_wanted) {
@@ -385,7 +389,8 @@ impl Series {
     }
 }
 
-/// Returns the new end. After an error the file ends at `offset` again. An operator who needs room may have deleted the folder.
+/// Returns the new end offset. On error, truncates the file back to `offset`. Recreates the directory, which an
+/// operator may have deleted to free disk space.
 fn write_at(path: &Path, offset: u64, bytes: &[u8]) -> io::Result<u64> {
     let open = || File::options().write(true).create(true).truncate(false).open(path);
     let file = match if_present(open())? {

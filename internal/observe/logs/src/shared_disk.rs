@@ -1,4 +1,4 @@
-//! Lets the tasks of a node take turns at its disk, on threads that may block.
+//! Serializes access to a node's log files, and runs it on blocking threads.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -12,12 +12,12 @@ use crate::block::Entry;
 use crate::disk::{Disk, Options, Printed, SeriesName};
 use crate::error::LogError;
 
-/// For each series, the number from which on a reader lacks its lines.
+/// For each log stream, the next sequence number that a reader needs.
 pub(crate) type Cursor = BTreeMap<String, u64>;
 
-/// A read of new lines takes about this much of each series, so that a noisy one does not hold up the others.
+/// A read of new lines takes about this much from each log stream, so that a noisy one does not delay the others.
 const READ_OF_SERIES_BYTES: usize = 256 << 10;
-/// And about this much in all.
+/// The approximate total size of a read of new lines.
 const READ_BYTES: usize = 2 << 20;
 
 /// Cheap to clone.
@@ -27,7 +27,7 @@ pub(crate) struct SharedDisk(Arc<Inner>);
 struct Inner {
     options: Options,
     clock: Arc<dyn Clock>,
-    /// `None` until its first use.
+    /// `None` until first use.
     disk: Mutex<Option<Disk>>,
     appended: watch::Sender<()>,
 }
@@ -37,7 +37,7 @@ impl SharedDisk {
         SharedDisk(Arc::new(Inner { options, clock, disk: Mutex::default(), appended: watch::Sender::default() }))
     }
 
-    /// Does work that holds up all other users of the disk. It goes on to its end if the future is dropped.
+    /// Runs `work` with exclusive access to the disk. It runs to completion even if the future is dropped.
     pub(crate) async fn with<T: Send + 'static>(
         &self,
         work: impl FnOnce(&mut Disk) -> io::Result<T> + Send + 'static,
@@ -60,13 +60,13 @@ impl SharedDisk {
         Ok(())
     }
 
-    /// Changes whenever lines of this node were stored.
+    /// Returns a receiver that is notified whenever this node's own lines are stored.
     pub(crate) fn appended(&self) -> watch::Receiver<()> {
         self.0.appended.subscribe()
     }
 
-    /// Reads the next lines of the `wanted` series after a cursor, in the order in which they were stored. It may leave out lines from
-    /// before `since_ns`. The result is empty if there are no more, and has no series without a line.
+    /// Reads the next lines of the `wanted` log streams after a cursor, in storage order. May omit lines before
+    /// `since_ns`. The result contains only log streams that have lines, and is empty if there are no more.
     pub(crate) async fn read_after(
         &self,
         cursor: Cursor,
@@ -84,7 +84,7 @@ impl SharedDisk {
                 }
                 Ok(behind)
             })?;
-            // Those with few new lines come first.
+            // Log streams with few new lines come first.
             behind.sort_by_key(|(_, number, _, part)| part.span.next.saturating_sub(part.span.first.max(*number)));
             let mut read = Vec::new();
             let mut bytes = 0;
@@ -104,7 +104,7 @@ impl SharedDisk {
     }
 }
 
-/// Does work with files on a thread that may block.
+/// Runs file I/O on a blocking thread.
 pub(crate) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> Result<T, UserError> {

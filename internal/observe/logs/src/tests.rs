@@ -1,4 +1,4 @@
-//! Tests the logs of a small cluster in one process, with real files and engines in memory.
+//! Tests the logs of a small in-process cluster, with real files and in-memory container engines.
 
 mod cluster;
 mod collecting;

@@ -1,4 +1,4 @@
-//! Finds the targets of alerts that do not take their messages. Pure.
+//! Detects alert targets whose deliveries are failing. Does no I/O.
 
 use jaco_state::View;
 use jaco_types::{AlertState, AlertTarget, CLUSTER_KEY};

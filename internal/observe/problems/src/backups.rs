@@ -1,4 +1,4 @@
-//! Finds the backups that fail, are overdue or are paused. Pure.
+//! Detects failed, overdue and paused backups. Does no I/O.
 
 use jaco_proto::v1::BackupStatus;
 use jaco_proto::v1::backup_status::Task;
@@ -8,7 +8,7 @@ use crate::problem::{Kind, Problem, cause_among};
 
 const ADVICE: &str = "see `jaco backup status`";
 
-/// `known` may be the causes.
+/// `known` contains the possible root causes.
 pub(crate) fn find(view: &View, now_ms: u64, is_limited: bool, known: &[Problem]) -> Vec<Problem> {
     let Some(status) = jaco_backup::status(view, None, is_limited, now_ms) else { return Vec::new() };
     if status.is_paused {
@@ -18,7 +18,7 @@ pub(crate) fn find(view: &View, now_ms: u64, is_limited: bool, known: &[Problem]
     let of_store = status.tasks.iter().find(|task| task.task == "store").and_then(of_task);
     let explained = |task: &Task| {
         let problem = of_task(task)?;
-        // Every backup has the store, so a repository that is away makes all of them fail.
+        // Every backup includes the cluster state, so an unavailable repository makes all of them fail.
         let other = of_store.iter().filter(|store| store.id() != problem.id());
         let dead_nodes =
             known.iter().filter(|known| known.kind == Kind::NodeDown && needs(&status, task, &known.subject));
@@ -46,7 +46,7 @@ fn of_task(task: &Task) -> Option<Problem> {
     } else {
         return None;
     };
-    // A deployment may be named as a task is.
+    // A deployment may have the same name as a task.
     let subject =
         if task.deployment.is_empty() { format!("repository/{subject}") } else { format!("{subject}/volumes") };
     Some(Problem {

@@ -1,4 +1,4 @@
-//! Finds the domains that have no certificate, or one that is not renewed in time. Pure.
+//! Detects domains whose certificate is missing or not renewed in time. Does no I/O.
 
 use jaco_certificates::{CertificateStatus, statuses};
 use jaco_state::View;
@@ -6,7 +6,7 @@ use jaco_types::{ManagedCertificate, Route};
 
 use crate::problem::{Kind, Problem};
 
-/// A certificate that ends within this time is critical.
+/// A certificate that expires within this window is critical.
 const LAST_DAYS_MS: u64 = 3 * 86_400_000;
 
 pub(crate) fn find(view: &View, now_ms: u64) -> Vec<Problem> {
@@ -14,7 +14,7 @@ pub(crate) fn find(view: &View, now_ms: u64) -> Vec<Problem> {
     used.filter_map(|status| of_domain(view, &status, now_ms)).collect()
 }
 
-/// A renewal that fails is no problem while it has time for more attempts.
+/// A failed renewal is not a problem while there is time for more attempts.
 fn of_domain(view: &View, status: &CertificateStatus<'_>, now_ms: u64) -> Option<Problem> {
     let domain = status.domain;
     let (what, is_critical) = match status.issued {

@@ -1,4 +1,4 @@
-//! Finds the problems of one deployment, and which of them explain the others. Pure.
+//! Detects the problems of one deployment, and their root causes. Does no I/O.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ use crate::Facts;
 use crate::problem::{Kind, Problem, cause_among};
 use crate::replicas::Service;
 
-/// `of_nodes` may be the causes.
+/// `of_nodes` contains the node problems, which are possible root causes.
 pub(crate) fn find(view: &View, facts: &Facts, deployment: &Deployment, of_nodes: &[Problem]) -> Vec<Problem> {
     let key = DeploymentRevision::key_of(&deployment.name, deployment.active_revision);
     let Some(revision) = view.get::<DeploymentRevision>(&key) else { return Vec::new() };
@@ -42,7 +42,7 @@ pub(crate) fn find(view: &View, facts: &Facts, deployment: &Deployment, of_nodes
             }
         }
     }
-    // A service that has not begun waits for whatever else is wrong here.
+    // A service that has not started yet is blocked by whatever else is wrong in the deployment.
     let cause = cause_among(problems.iter().filter(|problem| holds_up_others(problem, deployment)));
     problems.extend(
         held_up.into_iter().map(|problem| Problem { cause: problem.cause.clone().or(cause.clone()), ..problem }),
@@ -81,7 +81,7 @@ fn failed_rollout(view: &View, deployment: &Deployment, active: &DeploymentRevis
         let since_ms = Some(paused.started_at_ms);
         return Some(Problem { since_ms, ..Problem::new(Kind::RolloutFailed, name.as_str(), &what, &advice) });
     }
-    // An operator who has aborted it knows.
+    // A manual abort is not a problem: the operator already knows.
     let aborted = deployment.outcomes.last_abort.as_deref().filter(|rollout| !rollout.is_aborted_manually())?;
     let revision = aborted.target_revision;
     let what = format!(
@@ -97,7 +97,7 @@ fn failed_job(view: &View, job: &Job, deployment: &Deployment, of_nodes: &[Probl
     let failures = job.runs.iter().rev().filter(|run| !run.is_active()).take_while(|run| run.state == RunState::Failed);
     let last = failures.clone().next()?;
     let first = failures.last()?;
-    // The abort of its changeover tells of it, and the job does not run again until the next.
+    // The aborted update already reports this, and the job does not run again until the next update.
     if last.trigger == RunTrigger::PreDeploy && last.revision != deployment.active_revision {
         return None;
     }

@@ -1,33 +1,33 @@
-//! Foresees from their history when the disks of this node will be full. Pure.
+//! Forecasts from the usage history when this node's disks will be full. Does no I/O.
 
 use jaco_proto::v1;
 
 use crate::vitals::DiskWatch;
 
-/// How often the pace of the disks is found anew.
+/// How often the disks' growth rates are recalculated.
 const LEARNING_MS: u64 = 5 * 60_000;
 
-/// The room on a disk.
+/// The space usage of a disk.
 #[derive(Debug)]
 pub struct Disk {
-    /// The folder at which it was measured.
+    /// The directory at which the disk was measured.
     pub folder: String,
     /// Bytes in use.
     pub used_bytes: u64,
-    /// Bytes that a process without privileges can still write.
+    /// Bytes available to unprivileged processes.
     pub free_bytes: u64,
 }
 
 /// The disks of this node.
 #[derive(Debug)]
 pub struct Disks {
-    /// The disk of the data directory.
+    /// The disk that holds the data directory.
     pub data: Disk,
-    /// `None` if it is the disk of the data directory, or cannot be measured.
+    /// The disk that holds Docker's data. `None` if it is the same as the data directory's, or cannot be measured.
     pub engine: Option<Disk>,
 }
 
-/// Follows both disks.
+/// Tracks both disks.
 #[derive(Debug, Default)]
 pub struct DiskWatches {
     data: DiskWatch,
@@ -36,7 +36,8 @@ pub struct DiskWatches {
 }
 
 impl DiskWatches {
-    /// The disks for the node's vitals. `history` gives the node's own curves, and is asked every five minutes.
+    /// Returns the disk reports for the node's health data. `history` returns the node's own time series, and is
+    /// queried every five minutes.
     pub fn report(
         &mut self,
         disks: Disks,
@@ -77,7 +78,7 @@ mod tests {
 
     #[test]
     fn each_disk_has_the_pace_of_its_own_curve() {
-        // Over an hour this is one byte a millisecond.
+        // Over an hour, this is one byte per millisecond.
         let history = |_: &v1::UsageHistoryRequest| {
             let means = (0..12_u8).map(|point| f32::from(point) * 300_000.0).collect();
             vec![v1::Curve { quantity: "engine_disk_bytes".to_owned(), means, ..Default::default() }]

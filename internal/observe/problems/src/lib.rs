@@ -1,12 +1,15 @@
-//! Lists what is wrong in the cluster, since when, and what to do. `jaco status`, the metrics and the alerts all show this one list.
+//! Detects the cluster's problems: what is wrong, since when, and what to do. `jaco status`, the metrics and the alerts
+//! all use this one list.
 //!
-//! [`find`] is a pure function of a view and of the *vitals* of the nodes: what only a node knows of itself, such as its free disk. A
-//! [`Lookout`] collects those.
+//! [`find`] is a pure function of a view and of the nodes' health data (`v1::Vitals`): what only a node knows about
+//! itself, such as its free disk space. A [`Lookout`] collects that data.
 //!
-//! - A problem that another explains names that as its *cause*. A cause has no cause itself.
-//! - A problem is *expected* while it is the normal course of a change, such as a replica that starts. It is not shown and raises no alert,
-//!   but it tells an open alert that all is not well yet.
-//! - The texts of a problem do not change with time alone, so that a watch of the status stays quiet.
+//! - A problem that results from another one is a *symptom*, and refers to its *root cause*. A root cause has no cause
+//!   itself.
+//! - A problem is *expected* while it is a normal part of a change, such as a replica that is starting. It is not shown
+//!   and fires no alert, but it keeps a firing alert from resolving.
+//! - A problem's texts do not change merely because time passes, so that watching the status produces no spurious
+//!   updates.
 
 mod alert_targets;
 mod backups;
@@ -35,25 +38,26 @@ pub use lookout::{Findings, Lookout, Sources};
 pub use problem::{Kind, Problem};
 pub use vitals::{DiskWatch, RecentAnswers};
 
-/// What [`find`] needs beside the view.
+/// The inputs that [`find`] needs in addition to the view.
 #[derive(Debug, Clone, Default)]
 pub struct Facts {
     /// Milliseconds since the Unix epoch.
     pub now_ms: u64,
-    /// Those of the nodes that have answered lately.
+    /// The health data of the nodes that responded recently.
     pub vitals: BTreeMap<NodeId, v1::Vitals>,
 }
 
-/// The problems that a reader asks for.
+/// Selects which problems to return.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Selection<'a> {
-    /// Only those of this deployment, with their causes.
+    /// Only the problems of this deployment, with their root causes.
     pub deployment: Option<&'a str>,
-    /// The reader may know only of the deployments in the view, and no details of nodes.
+    /// Whether the caller has a scoped token, and may see only the deployments in the view, without node details.
     pub is_limited: bool,
 }
 
-/// The problems, with the expected ones. Critical ones come first, and of those the causes.
+/// Returns the problems, including expected ones. Critical problems come first, and root causes precede symptoms within
+/// each severity.
 pub fn find(view: &View, facts: &Facts, selection: Selection<'_>) -> Vec<Problem> {
     let is_selected = |name: &str| selection.deployment.is_none_or(|wanted| wanted == name);
     let mut problems = nodes::down(view);
@@ -88,7 +92,8 @@ pub fn find(view: &View, facts: &Facts, selection: Selection<'_>) -> Vec<Problem
     problems
 }
 
-/// The records keep only the last failures of a replica or a job, and no time of a node's details. An open alert knows the beginning.
+/// Takes the problem's start time from its firing alert. The records keep only the latest failures of a replica or job,
+/// and no time for a node's details.
 fn add_alerts_time(view: &View, problem: &mut Problem) {
     let alerts = view.get::<AlertState>(CLUSTER_KEY).into_iter().flat_map(|state| state.alerts.values());
     let mut open = alerts.filter(|alert| alert.ended_at_ms.is_none());

@@ -1,4 +1,4 @@
-//! Collects the vitals of all nodes, and finds the problems with them.
+//! Collects health data from all nodes, and uses it to detect problems.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -15,40 +15,40 @@ use crate::nodes::no_majority;
 use crate::problem::Problem;
 use crate::{Facts, Selection, find};
 
-/// The other nodes are asked at most this often, however many clients there are.
+/// Other nodes are queried at most this often, regardless of the number of clients.
 const FRESH: Duration = Duration::from_secs(5);
-/// A node's last answer stands in for this long, so that one late answer does not end its problems.
+/// A node's last response is reused for this long, so that one late response does not clear its problems.
 const KEPT: Duration = Duration::from_secs(60);
 
-/// What only the daemon knows.
+/// Provides the data that only the daemon has.
 pub trait Sources: Send + Sync + 'static {
-    /// The vitals of this node.
+    /// Returns this node's health data.
     fn own_vitals(&self) -> v1::Vitals;
 
-    /// Those of another node. It must end soon: `jaco status` waits for it.
+    /// Fetches another node's health data. It must finish quickly, because `jaco status` waits for it.
     fn vitals_of<'a>(&'a self, node: &'a Node) -> BoxFuture<'a, Result<v1::Vitals, UserError>>;
 
-    /// How long this node has had no majority; `None` if that is no longer than an election.
+    /// Returns how long this node has had no quorum, or `None` if that is no longer than an election takes.
     fn cut_off_for(&self) -> Option<Duration>;
 }
 
-/// The problems at one moment.
+/// The problems at one point in time.
 #[derive(Debug, Clone, Default)]
 pub struct Findings {
-    /// With the expected ones.
+    /// All problems, including expected ones.
     pub problems: Vec<Problem>,
-    /// The nodes whose own problems cannot be seen now.
+    /// The nodes whose own problems cannot currently be observed.
     pub unseen: BTreeSet<Hostname>,
 }
 
 impl Findings {
-    /// The problems that operators are shown.
+    /// Returns the problems that are shown to operators.
     pub fn shown(self) -> impl Iterator<Item = Problem> {
         self.problems.into_iter().filter(|problem| !problem.is_expected)
     }
 }
 
-/// Finds the problems as one node sees them. It asks other nodes only when it is asked itself.
+/// Detects problems from one node's point of view. It queries other nodes only on demand.
 pub struct Lookout {
     node: NodeId,
     hostname: Hostname,
@@ -64,23 +64,23 @@ struct Heard {
 }
 
 impl Lookout {
-    /// For this node.
+    /// Creates the detector for this node.
     pub fn new(node: NodeId, hostname: Hostname, clock: Arc<dyn Clock>, sources: Arc<dyn Sources>) -> Lookout {
         Lookout { node, hostname, clock, sources, heard: Mutex::default() }
     }
 
-    /// The answer to another node's question.
+    /// Returns this node's health data, for responding to another node's query.
     pub fn own_vitals(&self) -> v1::Vitals {
         self.sources.own_vitals()
     }
 
-    /// The problem of this node, if it has no majority.
+    /// Returns the problem for this node if it has no quorum.
     pub fn cut_off(&self) -> Option<Problem> {
         let silence_ms = u64::try_from(self.sources.cut_off_for()?.as_millis()).unwrap_or(u64::MAX);
         Some(no_majority(&self.hostname, self.clock.now_ms().saturating_sub(silence_ms)))
     }
 
-    /// The problems of a view.
+    /// Detects the problems in a view.
     pub async fn look(&self, view: &View, selection: Selection<'_>) -> Findings {
         let facts = Facts { vitals: self.vitals(view).await, now_ms: self.clock.now_ms() };
         let is_unseen = |node: &&Node| facts.vitals.get(&node.id).is_none_or(|vitals| vitals.disks.is_empty());

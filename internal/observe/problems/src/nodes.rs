@@ -1,4 +1,4 @@
-//! Finds the problems of nodes. Pure.
+//! Detects node problems. Does no I/O.
 
 use std::collections::BTreeSet;
 
@@ -14,11 +14,11 @@ use crate::Facts;
 use crate::problem::{Kind, Problem};
 use crate::vitals::is_nearly_full;
 
-/// The details that have a problem of their own.
+/// The status details that are reported as a separate problem.
 const DISK_DETAILS: [&str; 2] = [DISK_FULL_DETAIL, DISK_PRESSURE_DETAIL];
 const HOUR_MS: u64 = 3_600_000;
 
-/// The problem of a node that has had no majority since this time. All else that it knows may be old.
+/// Returns the problem for a node that has had no quorum since this time. Everything else that it knows may be stale.
 pub(crate) fn no_majority(hostname: &Hostname, since_ms: u64) -> Problem {
     let what = format!("{hostname} reaches no majority of the nodes, so nothing can change or fail over there");
     let advice =
@@ -34,7 +34,7 @@ fn with_status(view: &View) -> impl Iterator<Item = (&Node, &NodeStatus)> {
     view.list::<Node>().filter_map(|node| Some((node, view.get::<NodeStatus>(&node.id.to_string())?)))
 }
 
-/// The nodes that are silent. One that is not down yet may be restarting its daemon.
+/// Returns the problems for unresponsive nodes. A node that is not down yet may just be restarting its daemon.
 pub(crate) fn down(view: &View) -> Vec<Problem> {
     let problem = |(node, status): (&Node, &NodeStatus)| {
         let host = node.hostname.as_str();
@@ -48,7 +48,7 @@ pub(crate) fn down(view: &View) -> Vec<Problem> {
             format!("one that is lost for good is removed by {removal}, which gives up the data on it")
         };
         let advice = format!("start its server, or read `journalctl -u jaco` there; {for_good}");
-        // A daemon ends when its data directory becomes read-only.
+        // A daemon exits when its data directory becomes read-only.
         let cause = status.details.get(DISK_PRESSURE_DETAIL).map(|pressure| format!("; before that, {pressure}"));
         let what = format!("{host} is down{}", cause.unwrap_or_default());
         Problem {
@@ -61,7 +61,8 @@ pub(crate) fn down(view: &View) -> Vec<Problem> {
     with_status(view).filter(|(_, status)| status.is_silent()).map(problem).collect()
 }
 
-/// The nodes that fail again and again. No single outage may last long enough for an alert, so this problem spans them.
+/// Returns the problems for flapping nodes. No single outage may last long enough to fire an alert, so this problem
+/// spans them.
 pub(crate) fn flapping(view: &View, now_ms: u64) -> Vec<Problem> {
     let flapping = view.flapping_hosts(now_ms);
     let problem = |node: &Node| {
@@ -76,13 +77,14 @@ pub(crate) fn flapping(view: &View, now_ms: u64) -> Vec<Problem> {
     view.list::<Node>().filter_map(problem).collect()
 }
 
-/// Whether an operator has emptied the node, and so may switch it off. A replica that has stayed for its data is missed all the same.
+/// Whether an operator has drained the node, and may therefore power it off. A stateful replica that stayed on it still
+/// counts as missing.
 fn is_drained(view: &View, node: &Node) -> bool {
     let is_missed = |replica: &ReplicaDesired| replica.index.number().is_some() && !replica.is_run();
     view.get::<NodeOperation>(&node.id.to_string()).is_some() && !view.on_node::<ReplicaDesired>(node.id).any(is_missed)
 }
 
-/// The problems of the nodes that are not silent.
+/// Returns the problems of responsive nodes.
 pub(crate) fn impaired(view: &View, facts: &Facts) -> Vec<Problem> {
     let mut problems = Vec::new();
     for (node, status) in with_status(view).filter(|(_, status)| !status.is_silent()) {
@@ -99,7 +101,7 @@ pub(crate) fn impaired(view: &View, facts: &Facts) -> Vec<Problem> {
     problems
 }
 
-/// Names the limits that the node's engine drops, if a replica there or a template of sandboxes has one.
+/// Describes the resource limits that Docker ignores on the node, if a replica there or a sandbox template sets one.
 fn ignored_limits(view: &View, node: &Node, vitals: &v1::Vitals) -> Option<String> {
     let is_ignored = |kind: &&str| vitals.ignored_limits.iter().any(|ignored| ignored == kind);
     vitals.ignored_limits.first()?;

@@ -1,14 +1,14 @@
-//! Defines a problem, and its kinds.
+//! Defines a problem and its kinds.
 
 use jaco_proto::v1;
 use jaco_types::{DeploymentName, Hostname};
 
-/// A text has words of nodes, engines and users, and goes into records and messages.
+/// Texts are truncated, because they contain input from nodes, Docker and users, and end up in records and messages.
 const MAX_TEXT_CHARACTERS: usize = 400;
 
 macro_rules! kinds {
     ($($(#[$doc:meta])* $variant:ident = $text:literal,)*) => {
-        /// The kinds of problems, in the order in which they are listed. None is ever renamed.
+        /// The problem kinds, in listing order. Their names never change.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
         pub enum Kind { $($(#[$doc])* $variant,)* }
 
@@ -16,7 +16,7 @@ macro_rules! kinds {
             /// Every kind.
             pub const ALL: &'static [Kind] = &[$(Kind::$variant,)*];
 
-            /// Its name in output, metrics and alerts.
+            /// Returns the name used in output, metrics and alerts.
             pub fn as_str(self) -> &'static str {
                 match self { $(Kind::$variant => $text,)* }
             }
@@ -25,73 +25,73 @@ macro_rules! kinds {
 }
 
 kinds! {
-    /// A node is not in contact with a majority. Only that node knows.
+    /// A node cannot reach a quorum. Only that node knows this.
     NoMajority = "no_majority",
     /// A node is down.
     NodeDown = "node_down",
-    /// A node runs, but lacks its engine, its network or the right time.
+    /// A node is running, but Docker, its network or its clock is not working properly.
     NodeImpaired = "node_impaired",
-    /// A node goes down, or is evicted, again and again.
+    /// A node repeatedly goes down or is evicted.
     NodeFlapping = "node_flapping",
-    /// A disk of a node is nearly full, or soon will be.
+    /// A node's disk is nearly full, or soon will be.
     DiskFull = "disk_full",
-    /// Replicas wait for a decision about their data.
+    /// Replicas are waiting for a decision about their data.
     DataWaits = "data_waits",
-    /// A copy of a volume on which no service runs has writes that no other copy has.
+    /// An unused copy of a volume contains writes that no other copy has.
     DataDiverged = "data_diverged",
-    /// A changeover was aborted, or has paused after a failure.
+    /// A deployment update was aborted, or is paused after a failure.
     RolloutFailed = "rollout_failed",
-    /// The last run of a job has failed.
+    /// A job's last run failed.
     JobFailed = "job_failed",
-    /// The kernel has lately killed a process of a service for memory.
+    /// The kernel recently OOM-killed a process of a service.
     MemoryKill = "memory_kill",
-    /// Replicas fail again and again.
+    /// Replicas are in a crash loop.
     ReplicasLoop = "replicas_loop",
-    /// A service has fewer replicas than it should.
+    /// A service has fewer running replicas than desired.
     ReplicasMissing = "replicas_missing",
-    /// No node can start the sandboxes of a template.
+    /// No node can start sandboxes from a template.
     SandboxTemplate = "sandbox_template",
-    /// A route answers with 5xx.
+    /// A route is returning 5xx responses.
     RouteErrors = "route_errors",
-    /// A domain has no certificate, or one that is not renewed.
+    /// A domain has no certificate, or its certificate is not being renewed.
     Certificate = "certificate",
-    /// Backups fail, are overdue or are paused.
+    /// Backups are failing, overdue or paused.
     Backup = "backup",
-    /// A node's logs do not reach the server of `log_export`.
+    /// A node's logs are not reaching the `log_export` server.
     LogExport = "log_export",
-    /// A target of alerts does not take its messages.
+    /// Deliveries to an alert target are failing.
     AlertTarget = "alert_target",
 }
 
 impl Kind {
-    /// The kind with this name; `None` for one that only a newer version knows.
+    /// Parses a kind. Returns `None` for one that only a newer version defines.
     pub fn parse(text: &str) -> Option<Kind> {
         Kind::ALL.iter().copied().find(|kind| kind.as_str() == text)
     }
 }
 
-/// Something that is wrong.
+/// A condition that needs an operator.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Problem {
-    /// A subject has at most one problem of a kind.
+    /// The kind. A subject has at most one problem of each kind.
     pub kind: Kind,
-    /// A host name, a deployment, `<deployment>/<service>`, a domain with its path, or a task of the backups.
+    /// A hostname, a deployment, `<deployment>/<service>`, a domain with its path, or a backup task.
     pub subject: String,
-    /// The deployment that it concerns.
+    /// The affected deployment.
     pub deployment: Option<DeploymentName>,
-    /// The node that reports it. While that is silent, nobody knows whether it has ended.
+    /// The node that reports the problem. While that node is unresponsive, it is unknown whether the problem persists.
     pub reporter: Option<Hostname>,
-    /// Users are affected, or soon will be.
+    /// Whether users are affected, or soon will be.
     pub is_critical: bool,
-    /// One line.
+    /// A one-line description.
     pub what: String,
-    /// One line, with a command where there is one.
+    /// A one-line remedy, with a command if there is one.
     pub advice: String,
-    /// Milliseconds since the Unix epoch; `None` if nothing has recorded it.
+    /// When the problem started, in milliseconds since the Unix epoch; `None` if that was not recorded.
     pub since_ms: Option<u64>,
-    /// The [`Problem::id`] of the problem that explains it.
+    /// The [`Problem::id`] of the root cause.
     pub cause: Option<String>,
-    /// It is the normal course of a rollout, a drain or a start.
+    /// Whether this is a normal part of a rollout, a drain or a startup.
     pub is_expected: bool,
 }
 
@@ -106,12 +106,12 @@ fn one_line(text: &str) -> String {
 }
 
 impl Problem {
-    /// Whether it concerns a preview. One that is broken harms no user, and wakes no operator.
+    /// Whether the problem concerns a preview. A broken preview affects no users, and should not page an operator.
     pub fn is_of_preview(&self, view: &jaco_state::View) -> bool {
         self.deployment.as_ref().is_some_and(|name| view.preview(name).is_some())
     }
 
-    /// A problem of the cluster that is not critical.
+    /// Creates a non-critical, cluster-level problem.
     pub fn new(kind: Kind, subject: impl Into<String>, what: &str, advice: &str) -> Problem {
         Problem {
             kind,
@@ -127,12 +127,13 @@ impl Problem {
         }
     }
 
-    /// `<kind>:<subject>`.
+    /// Returns `<kind>:<subject>`.
     pub fn id(&self) -> String {
         format!("{}:{}", self.kind.as_str(), self.subject)
     }
 
-    /// The id of its cause, or else its own. It is the cause of whatever follows from it.
+    /// Returns the ID of the root cause, or the problem's own ID if it has none. Symptoms of this problem use it as
+    /// their cause.
     pub fn root(&self) -> String {
         self.cause.clone().unwrap_or_else(|| self.id())
     }
@@ -153,7 +154,7 @@ impl From<Problem> for v1::Problem {
     }
 }
 
-/// The first of these problems that can explain another.
+/// Returns the root cause of the first of these problems that is unexpected.
 pub(crate) fn cause_among<'a>(problems: impl IntoIterator<Item = &'a Problem>) -> Option<String> {
     problems.into_iter().find(|problem| !problem.is_expected).map(Problem::root)
 }

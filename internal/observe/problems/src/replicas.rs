@@ -1,4 +1,4 @@
-//! Finds the problems of the replicas of one service. Pure.
+//! Detects problems with the replicas of one service. Does no I/O.
 
 use jaco_state::View;
 use jaco_types::{
@@ -9,20 +9,21 @@ use jaco_types::{
 use crate::problem::{Kind, Problem, cause_among};
 
 const MINUTE_MS: u64 = 60_000;
-/// A replica that shows no failure may take this long to pull, to wait for others and to become healthy.
+/// How long a replica without a failure may take to pull its image, wait for dependencies and become healthy.
 const START_MS: u64 = 10 * MINUTE_MS;
-/// A replica loops if it has failed this often within `LOOP_MS`, although it may run at the moment.
+/// A replica is in a crash loop if it failed this often within `LOOP_MS`, even if it is currently running.
 const LOOP_FAILURES: usize = 3;
 const LOOP_MS: u64 = 10 * MINUTE_MS;
-/// A kill for memory is a problem for this long.
+/// How long an OOM kill is reported as a problem.
 const KILL_MS: u64 = 60 * MINUTE_MS;
 
 struct Replica<'a> {
     desired: &'a ReplicaDesired,
-    /// What its present node has reported, perhaps of the container before.
+    /// What the replica's current node has reported, possibly about the previous container.
     observed: Option<&'a ReplicaObserved>,
     is_node_silent: bool,
-    /// Its node cannot run containers, or is evicted. A node that only lacks the mesh may serve its own clients.
+    /// Whether the node cannot run containers, or is evicted. A node that has only lost the mesh may still serve its
+    /// own clients.
     is_node_failing: bool,
 }
 
@@ -34,7 +35,7 @@ impl Replica<'_> {
         })
     }
 
-    /// Why it does not work, unless it is only on its way.
+    /// Returns why the replica is not working, or `None` if it is merely starting.
     fn failure(&self) -> Option<String> {
         if self.is_node_silent {
             return Some(format!("{} does not answer", self.desired.hostname));
@@ -45,17 +46,17 @@ impl Replica<'_> {
         let seen = self.observed.filter(|seen| seen.generation == self.desired.generation)?;
         let code = seen.code.filter(|code| *code != ErrorCode::DependsOnUnmet);
         let is_bad = matches!(seen.state, ReplicaState::Failed | ReplicaState::Degraded);
-        // The message may have the time of the next attempt.
+        // Use the code, because the message may contain the time of the next attempt.
         code.map(in_words).or_else(|| is_bad.then(|| seen.state.to_string()))
     }
 
-    /// When it has stopped to run, or has first been reported.
+    /// Returns when the replica stopped running, or when it was first reported.
     fn idle_since_ms(&self) -> Option<u64> {
         let changes = self.observed?.history.iter().rev();
         changes.take_while(|change| change.state != ReplicaState::Running).last().map(|change| change.at_ms)
     }
 
-    /// The first failure that is still known, if it loops.
+    /// Returns the time of the oldest known failure, if the replica is in a crash loop.
     fn loops_since_ms(&self, now_ms: u64) -> Option<u64> {
         let seen = self.observed.filter(|seen| !self.is_node_silent && seen.generation == self.desired.generation)?;
         // A failed health check shows as `Degraded`, and one failure may pass through several states.
@@ -63,7 +64,8 @@ impl Replica<'_> {
         let periods = seen.history.chunk_by(|one, next| is_bad(one) == is_bad(next));
         let failures =
             periods.filter_map(<[StateChange]>::first).filter(|change| is_bad(change)).map(|change| change.at_ms);
-        // The history also has the failures of earlier containers, and times in which it was only not ready.
+        // The history also contains failures of earlier containers, and periods in which the replica was merely not
+        // ready.
         let recent = failures.clone().filter(|at_ms| now_ms.abs_diff(*at_ms) < LOOP_MS).count();
         let fails_often =
             recent.min(seen.restart_count as usize) >= LOOP_FAILURES && seen.state != ReplicaState::Completed;
@@ -72,7 +74,7 @@ impl Replica<'_> {
     }
 }
 
-/// A service of the active revision that should run.
+/// A service of the active revision that should be running.
 pub(crate) struct Service<'a> {
     view: &'a View,
     now_ms: u64,
@@ -81,7 +83,7 @@ pub(crate) struct Service<'a> {
     name: &'a ServiceName,
     subject: String,
     memory_limit: Option<u64>,
-    /// With those that have no node.
+    /// The desired replica count, including unscheduled replicas.
     wanted: usize,
     replicas: Vec<Replica<'a>>,
 }
@@ -104,7 +106,7 @@ impl<'a> Service<'a> {
         };
         let mut replicas = Vec::from_iter(desired.iter().copied().map(replica));
         let wanted = if spec.placement == Placement::Global {
-            // A global service is wanted only where there is a node.
+            // A global service needs replicas only on responsive nodes.
             replicas.retain(|replica| !replica.is_node_silent);
             let details = &deployment.status_details;
             let is_named = details.get("service").is_some_and(|service| service == name.as_str());
@@ -137,7 +139,7 @@ impl<'a> Service<'a> {
         killed.into_iter().chain(short).collect()
     }
 
-    /// Whether it has no failure of its own, and so may be held up by another service, a job or its data.
+    /// Whether the service has no failure of its own, and so may be blocked by another service, a job or its data.
     pub(crate) fn only_waits_for_others(&self) -> bool {
         let has_own_failure = |replica: &Replica<'_>| {
             replica.failure().is_some_and(|failure| failure != ErrorCode::DataMissing.as_str())
@@ -154,7 +156,7 @@ impl<'a> Service<'a> {
         self.replicas.iter().filter(|replica| replica.works() || has_stand_in(replica)).count()
     }
 
-    /// Why the scheduler does not place a replica of it.
+    /// Returns why the scheduler cannot place one of the service's replicas.
     fn obstacle(&self) -> Option<ErrorCode> {
         let details = &self.deployment.status_details;
         let is_named = details.get("service").is_some_and(|service| service == self.name.as_str());
@@ -164,7 +166,8 @@ impl<'a> Service<'a> {
         ErrorCode::parse(details.get("reason")?)
     }
 
-    /// A rollout judges the failures of its new containers itself: it ends in success, an abort or a pause.
+    /// Links a problem to its root cause. A rollout evaluates the failures of its new containers itself, and ends in
+    /// success, an abort or a pause.
     fn explained(&self, mut problem: Problem, killed: Option<&Problem>) -> Problem {
         let rollout = self.view.get::<Rollout>(&self.subject).filter(|rollout| rollout.worked_before);
         if rollout.is_some_and(|rollout| rollout.state == RolloutState::Paused && rollout.has_failure()) {
@@ -241,11 +244,11 @@ impl<'a> Service<'a> {
         let is_unreported = !is_unplaced && known_since_ms.is_none();
         let is_starting =
             is_unreported || self.now_ms.abs_diff(known_since_ms.unwrap_or(self.applied_at_ms)) < START_MS;
-        // The scheduler holds its place back, as for a migration or an earlier container.
+        // The scheduler is deliberately delaying the replica, such as for a migration or an earlier container.
         let is_held =
             idle.is_empty() && self.deployment.status_details.get("reason").is_some_and(|reason| reason == "waiting");
         let is_node_restarting = of_cause.is_none() && idle.iter().any(|replica| replica.is_node_silent);
-        // A drain leaves a service that must be on that node, or on a node of its own, one replica short.
+        // A drain leaves a service one replica short if it must run on that node, or needs one node per replica.
         let is_short_by_drain =
             idle.is_empty() && working > 0 && self.view.count::<NodeOperation>() >= self.wanted - working;
 

@@ -1,4 +1,4 @@
-//! Finds the routes that answer with 5xx. Pure.
+//! Detects routes that return 5xx responses. Does no I/O.
 
 use jaco_proto::v1::vitals::Minute;
 use jaco_state::View;
@@ -8,10 +8,10 @@ use crate::Facts;
 use crate::problem::{Kind, Problem, cause_among};
 use crate::vitals::{MINUTES, is_failing};
 
-/// A burst, as at the death of a node or in a rollout that stops first, touches at most two minutes.
+/// A burst of errors, as from a node failure or a stop-first rollout, spans at most two minutes.
 const LEAST_FAILING_MINUTES: usize = 3;
 
-/// `known` may be the causes.
+/// `known` contains the possible root causes.
 pub(crate) fn find(view: &View, facts: &Facts, known: &[Problem]) -> Vec<Problem> {
     view.list::<Route>().filter_map(|route| of_route(view, facts, route, known)).collect()
 }
@@ -32,7 +32,7 @@ fn of_route(view: &View, facts: &Facts, route: &Route, known: &[Problem]) -> Opt
     }
     let spec = view.active_spec(&route.deployment)?.services.get(&route.service)?;
     if spec.sandbox.is_some() {
-        // The answers are those of the owners' programs.
+        // These responses come from the sandbox owners' own applications.
         return None;
     }
     let service = service_key(&route.deployment, &route.service);

@@ -1,4 +1,4 @@
-//! Finds the templates whose sandboxes cannot start. What happens inside a sandbox is its owner's affair.
+//! Detects templates whose sandboxes cannot start. What happens inside a sandbox is its owner's responsibility.
 
 use jaco_state::View;
 

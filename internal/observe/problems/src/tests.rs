@@ -1,4 +1,4 @@
-//! Tests the list of problems on a cluster of the nodes `a`, `b` and `c`, with the deployment `shop`.
+//! Tests problem detection on a cluster of nodes `a`, `b` and `c`, with the deployment `shop`.
 
 mod nodes;
 mod scene;

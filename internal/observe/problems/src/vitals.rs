@@ -1,38 +1,38 @@
-//! Turns the samples of a node into its vitals. Pure.
+//! Derives a node's health data from its samples. Does no I/O.
 
 use std::collections::{BTreeMap, VecDeque};
 
 use jaco_proto::v1::vitals::{Disk, Minute, Route};
 
-/// The minutes for which the answers of a route are reported.
+/// The number of minutes for which a route's responses are reported.
 pub(crate) const MINUTES: usize = 5;
 const MINUTE_MS: u64 = 60_000;
-/// The answer of a node must stay small.
+/// Keeps the node's report small.
 const MAX_ROUTES: usize = 2000;
 
-/// Whether over 5 % of the answers are 5xx.
+/// Whether more than 5% of the responses are 5xx.
 pub(crate) fn is_failing(minute: &Minute) -> bool {
     minute.errors.saturating_mul(20) > minute.requests
 }
 
-/// Whether a twentieth of it is free, or 2 GiB if that is less.
+/// Whether the free space is below both 5% and 2 GiB.
 pub(crate) fn is_nearly_full(disk: &Disk) -> bool {
     disk.free_bytes < (disk.size_bytes / 20).min(2 << 30)
 }
 
-/// The answers that the routes of this node have given in the last minutes.
+/// The response counts of this node's routes over the last few minutes.
 #[derive(Debug, Default)]
 pub struct RecentAnswers(BTreeMap<String, OfRoute>);
 
 #[derive(Debug, Default)]
 struct OfRoute {
-    /// Each with its time.
+    /// The samples, each with its time.
     samples: VecDeque<(u64, Minute)>,
     failing_since_ms: Option<u64>,
 }
 
 impl RecentAnswers {
-    /// Adds the answers of a sample.
+    /// Adds the response counts from one sample.
     pub fn add(&mut self, route: String, time_ms: u64, requests: u64, errors: u64) {
         if requests == 0 || (self.0.len() >= MAX_ROUTES && !self.0.contains_key(&route)) {
             return;
@@ -45,7 +45,7 @@ impl RecentAnswers {
         }
     }
 
-    /// Forgets what is too old at this time, and sums up the rest.
+    /// Discards expired samples, and sums the rest by minute.
     pub fn report(&mut self, now_ms: u64) -> BTreeMap<String, Route> {
         let age = |time_ms: u64| Some((now_ms.checked_sub(time_ms)? / MINUTE_MS) as usize).filter(|age| *age < MINUTES);
         let mut report = BTreeMap::new();
@@ -57,7 +57,7 @@ impl RecentAnswers {
                     *sum = Minute { requests: sum.requests + answers.requests, errors: sum.errors + answers.errors };
                 }
             }
-            // The first failing samples may not have made their minute fail yet.
+            // The first failing samples may not have pushed their minute over the threshold yet.
             let still_counts = |since_ms: &u64| age(*since_ms) == Some(0) || minutes.iter().any(is_failing);
             route.failing_since_ms = route.failing_since_ms.filter(still_counts);
             if route.samples.is_empty() {
@@ -70,29 +70,29 @@ impl RecentAnswers {
     }
 }
 
-/// Follows one disk of this node.
+/// Tracks the growth of one of this node's disks.
 #[derive(Debug, Default)]
 pub struct DiskWatch {
-    /// Bytes a millisecond, for each of [`DiskWatch::PERIODS_MS`].
+    /// The growth rate in bytes per millisecond, for each of [`DiskWatch::PERIODS_MS`].
     paces: [Option<f64>; 2],
     endangered_since_ms: Option<u64>,
 }
 
 impl DiskWatch {
-    /// The periods over which the pace is found. Each looks four to six times as far ahead.
+    /// The periods over which the growth rate is measured. Each forecasts four to six times as far ahead.
     pub const PERIODS_MS: [u64; 2] = [60 * MINUTE_MS, 6 * 60 * MINUTE_MS];
     const HORIZONS_MS: [u64; 2] = [6 * 60 * MINUTE_MS, 24 * 60 * MINUTE_MS];
-    /// The points that [`DiskWatch::learn`] needs of each period.
+    /// The number of data points that [`DiskWatch::learn`] needs for each period.
     pub const POINTS: u32 = 12;
 
-    /// Finds the pace from the used bytes in each of the periods, which are NaN where they are not known.
+    /// Calculates the growth rates from the used bytes in each period. Unknown values are NaN.
     pub fn learn(&mut self, used: [&[f32]; 2]) {
         for ((pace, used), period_ms) in self.paces.iter_mut().zip(used).zip(Self::PERIODS_MS) {
             *pace = steady_growth(used).map(|bytes| bytes / (period_ms / 4) as f64);
         }
     }
 
-    /// The disk as it is now.
+    /// Returns the disk's current state and forecast.
     pub fn report(&mut self, folder: String, free_bytes: u64, size_bytes: u64, now_ms: u64) -> Disk {
         let full_in_ms = |(pace, horizon_ms): (&Option<f64>, u64)| {
             Some((free_bytes as f64 / (*pace)?) as u64).filter(|left_ms| *left_ms < horizon_ms)
@@ -105,7 +105,8 @@ impl DiskWatch {
     }
 }
 
-/// The least growth from one quarter of the period to the next. So one large image, or files that come and go, are no trend.
+/// Returns the smallest growth from one quarter of the period to the next, so that one large image or temporary files
+/// do not count as a trend.
 fn steady_growth(used: &[f32]) -> Option<f64> {
     let lowest = |quarter: &[f32]| f64::from(quarter.iter().copied().fold(f32::NAN, f32::min));
     let quarters: [f64; 4] = Vec::from_iter(used.chunks(DiskWatch::POINTS as usize / 4).map(lowest)).try_into().ok()?;

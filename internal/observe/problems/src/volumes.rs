@@ -1,4 +1,4 @@
-//! Finds the diverged copies of volumes. Pure.
+//! Detects diverged volume copies. Does no I/O.
 
 use jaco_state::View;
 use jaco_types::{Divergence, NodeStatus, VolumeCopy};

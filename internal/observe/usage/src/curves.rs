@@ -1,4 +1,4 @@
-//! Makes the curves of one node from its files, and from the samples that are not written yet. Blocks.
+//! Builds one node's time series from its files and its buffered samples. Blocking.
 
 use std::collections::BTreeSet;
 
@@ -65,7 +65,7 @@ fn of_subject<'a>(subject: &'a Subject, points: &'a [Row], of_node: &'a [Row]) -
             let value = own.values.get(index).copied().unwrap_or_default();
             match samples_that_count(subject.kind, own.samples, node.samples) {
                 0 => (f32::NAN, f32::NAN),
-                // A sample has a zero while the engine's disk is not known, or is no other one.
+                // A sample holds zero while Docker's disk is unknown or is the same as the data disk.
                 _ if *quantity == ENGINE_DISK && value.peak <= 0.0 => (f32::NAN, f32::NAN),
                 samples => (value.sum / samples as f32, value.peak),
             }
@@ -83,12 +83,12 @@ fn of_subject<'a>(subject: &'a Subject, points: &'a [Row], of_node: &'a [Row]) -
     })
 }
 
-/// The divisor of a mean.
+/// Returns the divisor of a mean.
 fn samples_that_count(kind: Kind, own: u32, of_node: u32) -> u32 {
     match kind {
         Kind::Node | Kind::Volume => own,
         Kind::Service if own == 0 => 0,
-        // A replica that moves has run on each of two nodes for a part of the time, and must not count twice in their sum.
+        // A rescheduled replica ran on each of two nodes for part of the time, and must not count twice in their sum.
         Kind::Service | Kind::Route => own.max(of_node),
     }
 }

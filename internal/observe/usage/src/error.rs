@@ -1,4 +1,4 @@
-//! Says why a question about the history has no answer, and turns that into a user's error.
+//! Defines the errors of usage history queries, and converts them to user errors.
 
 use std::io;
 

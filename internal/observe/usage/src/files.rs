@@ -1,7 +1,7 @@
-//! Keeps one file for each subject. Blocks.
+//! Manages one history file per subject. Blocking.
 //!
-//! A file begins with [`MAGIC`] and the text of its subject, filled up with zeros to [`HEAD_BYTES`]. The rings follow. It is never synced:
-//! a row that a power cut tears fails its checksum.
+//! A file starts with [`MAGIC`] and the subject's text, padded with zeros to [`HEAD_BYTES`], followed by the ring
+//! buffers. It is never synced: a row that is torn by a power failure fails its checksum.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -20,15 +20,15 @@ use crate::subject::Subject;
 
 const MAGIC: &str = "JUH1 ";
 const HEAD_BYTES: usize = 2048;
-/// A file has at most 288 KiB.
+/// Each file is at most 288 KiB.
 pub(crate) const MAX_SUBJECTS: usize = 1000;
-/// A subject that has had no sample for this long gives way to a new one, if there is no other room.
+/// At the subject limit, a subject without a sample for this long is evicted in favor of a new one.
 const IDLE_MS: u64 = 3_600_000;
 const MONTH_MS: u64 = 30 * 24 * 3_600_000;
 
 pub(crate) struct Files {
     folder: PathBuf,
-    /// The time of each subject's last written sample. `None` until the folder was read.
+    /// The time of each subject's last written sample. `None` until the directory has been read.
     last_samples: Option<BTreeMap<Subject, u64>>,
 }
 
@@ -42,7 +42,7 @@ impl Files {
         self.folder.join(format!("{}-{hash:032x}", subject.kind.as_str()))
     }
 
-    /// The subjects that have a file, each with the time of its last sample.
+    /// Returns the subjects that have a file, each with the time of its last sample.
     pub(crate) fn subjects(&mut self) -> io::Result<&mut BTreeMap<Subject, u64>> {
         let known = match self.last_samples.take() {
             Some(known) => known,
@@ -51,7 +51,7 @@ impl Files {
         Ok(self.last_samples.insert(known))
     }
 
-    /// The rows that the ring has of these slots.
+    /// Returns the rows that the ring buffer holds for these slots.
     pub(crate) fn read(&self, subject: &Subject, ring: Ring, slots: Range<u64>) -> io::Result<Vec<(u64, Row)>> {
         let Some(file) = if_present(File::open(self.path(subject)))? else { return Ok(Vec::new()) };
         let row_bytes = Row::bytes(subject.kind.quantities().len());
@@ -61,7 +61,7 @@ impl Files {
         Ok(slots.filter_map(row).collect())
     }
 
-    /// Adds samples to the rings, and deletes the files that have nothing of the last month.
+    /// Adds samples to the ring buffers, and deletes files without data from the last month.
     pub(crate) fn write(&mut self, samples: &[Sample]) -> io::Result<()> {
         let Some(now_ms) = samples.last().map(|sample| sample.time_ms) else { return Ok(()) };
         create_private_directory(&self.folder)?;
@@ -71,7 +71,7 @@ impl Files {
                 by_subject.entry(subject).or_default().push((sample.time_ms, row));
             }
         }
-        // Those that have a file come first, so that none of them counts as idle.
+        // Write the subjects that already have a file first, so that none of them counts as idle.
         let known = self.subjects()?;
         let (known, new): (Vec<_>, Vec<_>) =
             by_subject.into_iter().partition(|(subject, _)| known.contains_key(subject));
@@ -88,14 +88,15 @@ impl Files {
         Ok(())
     }
 
-    /// Whether the node has samples of 30 days within its longest ring before this time. A clock that has jumped ahead cannot make it so.
+    /// Returns whether the node's longest ring buffer has 30 days of samples before `now_ms`. A forward clock jump
+    /// cannot make this true.
     fn has_seen_month_before(&self, now_ms: u64) -> io::Result<bool> {
         let end = now_ms / LONGEST_RING.slot_ms;
         let rows = self.read(&Subject::NODE, LONGEST_RING, end.saturating_sub(LONGEST_RING.rows)..end)?;
         Ok(rows.len() as u64 * LONGEST_RING.slot_ms >= MONTH_MS)
     }
 
-    /// Returns whether the subject may have a file.
+    /// Evicts an idle subject if necessary. Returns whether the subject may have a file.
     fn make_room_for(&mut self, subject: &Subject, now_ms: u64) -> io::Result<bool> {
         if MAGIC.len() + subject.to_text().len() >= HEAD_BYTES {
             return Ok(false);
@@ -107,7 +108,7 @@ impl Files {
         self.delete_oldest(now_ms.saturating_sub(IDLE_MS))
     }
 
-    /// Returns whether a subject has had its last sample before this time.
+    /// Deletes the least recently sampled subject if its last sample is older than `before_ms`. Returns whether it did.
     fn delete_oldest(&mut self, before_ms: u64) -> io::Result<bool> {
         let oldest = self.subjects()?.iter().min_by_key(|(_, last_ms)| **last_ms);
         let oldest = oldest.filter(|(_, last_ms)| **last_ms < before_ms).map(|(subject, _)| subject.clone());
@@ -117,7 +118,7 @@ impl Files {
     }
 }
 
-/// A file with a damaged head is left out, until its subject has a sample again.
+/// A file with a corrupt header is skipped until its subject gets another sample.
 fn list(folder: &Path) -> io::Result<BTreeMap<Subject, u64>> {
     let Some(entries) = if_present(fs::read_dir(folder))? else { return Ok(BTreeMap::new()) };
     let describe = |path: PathBuf| {
@@ -134,7 +135,7 @@ fn offset(row: u64, row_bytes: usize) -> u64 {
     HEAD_BYTES as u64 + row * row_bytes as u64
 }
 
-/// Leaves the buffer as it is beyond the end of the file.
+/// Reads into the buffer, leaving the part beyond the end of the file unchanged.
 fn read_or_leave(file: &File, buffer: &mut [u8], offset: u64) -> io::Result<()> {
     match file.read_exact_at(buffer, offset) {
         Err(error) if error.kind() == ErrorKind::UnexpectedEof => Ok(()),

@@ -1,12 +1,14 @@
-//! Keeps a month of what nodes, services, volumes and routes have used (docs/adr/0031).
+//! Keeps a month of resource usage history for nodes, services, volumes and routes (docs/adr/0031).
 //!
-//! Each node takes a *sample* of its own part every 10 s. For each *subject* it has a file with three *rings* of fixed size, whose rows sum
-//! up the samples of 10 s, of a minute and of a quarter of an hour. A question goes to all nodes, and their *curves* are added up.
+//! Each node takes a *sample* of its own usage every 10 s. For each *subject*, it keeps a file with three fixed-size
+//! *ring buffers*, whose rows aggregate the samples of 10 s, 1 minute and 15 minutes. A query goes to all nodes, and
+//! their *time series* are summed.
 //!
 //! Invariants:
-//! - nothing goes through raft, and a file never grows beyond its rings;
-//! - a row carries its own time and checksum, so an outage, a jump of the clock or a torn write shows as no value, never as a wrong one;
-//! - a time in which a node has taken no sample is not counted as idle.
+//! - Nothing goes through Raft, and a file never grows beyond its ring buffers.
+//! - Each row has its own timestamp and checksum, so an outage, a clock jump or a torn write appears as a missing
+//!   value, never as a wrong one.
+//! - A period in which a node took no samples is not counted as idle.
 
 mod curves;
 mod error;
@@ -36,17 +38,17 @@ use files::Files;
 
 use crate::error::HistoryError;
 
-/// The samples of this time wait in memory, so that an idle node seldom writes. A crash loses them.
+/// This many samples are buffered in memory, so that an idle node rarely writes. A crash loses them.
 const UNWRITTEN_SAMPLES: usize = 30;
-/// With less free the history is not written, so that it takes no room that the store needs.
+/// The history is not written with less free space than this, so that it does not use space that the state store needs.
 const LEAST_FREE_BYTES: u64 = 64 << 20;
 
-/// Whether the history may be written to a disk with this many free bytes.
+/// Returns whether the history may be written to a disk with this many free bytes.
 pub fn has_room(free_bytes: u64) -> bool {
     free_bytes >= LEAST_FREE_BYTES
 }
 
-/// The history of one node. All its methods block.
+/// The usage history of one node. All methods block.
 pub struct History(Mutex<Kept>);
 
 struct Kept {
@@ -55,7 +57,7 @@ struct Kept {
 }
 
 impl History {
-    /// Touches no file yet.
+    /// Creates the history without touching any file.
     pub fn new(folder: PathBuf) -> History {
         History(Mutex::new(Kept { files: Files::new(folder), unwritten: Vec::new() }))
     }
@@ -64,7 +66,7 @@ impl History {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Adds a sample. Without `has_room` on the disk, the oldest that wait in memory are given up.
+    /// Adds a sample. If `has_space` is false, the oldest buffered samples are dropped instead of written.
     pub fn record(&self, sample: Sample, has_room: bool) {
         let mut kept = self.kept();
         kept.unwritten.push(sample);
@@ -78,14 +80,15 @@ impl History {
         }
     }
 
-    /// Writes the samples that wait in memory.
+    /// Writes the buffered samples to disk.
     pub fn write(&self) {
         self.kept().write();
     }
 
-    /// The curves of this node. Those of the node itself have no name.
+    /// Returns this node's time series. Those for the node itself have no name.
     ///
-    /// Errors: `request_too_large`; `validation_failed` for a window that [`window`] has not made; `internal` if the folder cannot be read.
+    /// Errors: `request_too_large`; `validation_failed` for a window that [`window`] did not produce; `internal` if the
+    /// directory cannot be read.
     pub fn read(&self, request: &v1::NodeHistoryRequest) -> Result<v1::NodeHistory, UserError> {
         let Kept { files, unwritten } = &mut *self.kept();
         curves::read(files, unwritten, request).map(|curves| v1::NodeHistory { curves })
@@ -93,7 +96,7 @@ impl History {
 }
 
 impl Kept {
-    /// Samples that cannot be written are given up: some rings may have them already.
+    /// Samples that cannot be written are dropped, because some ring buffers may already contain them.
     fn write(&mut self) {
         if let Err(error) = self.files.write(&std::mem::take(&mut self.unwritten)) {
             tracing::warn!(%error, "the last minutes of the usage history could not be written");
@@ -101,7 +104,7 @@ impl Kept {
     }
 }
 
-/// An answer must fit into a message.
+/// A response must fit in one message.
 fn check_size(curves: usize, points: u32) -> Result<(), UserError> {
     const MOST_POINTS_IN_ALL: usize = 500_000;
     if curves.saturating_mul(points as usize) <= MOST_POINTS_IN_ALL {

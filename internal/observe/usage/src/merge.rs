@@ -1,4 +1,4 @@
-//! Adds up the curves of all nodes. Pure.
+//! Sums the time series of all nodes. Pure.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,8 @@ use jaco_types::{Hostname, UserError};
 use crate::check_size;
 use crate::subject::{Kind, LATENCY, REQUESTS};
 
-/// The curves of the cluster, by kind and name. The peak of a sum is the sum of the nodes' peaks, which may not have come together.
+/// Returns the cluster's time series, sorted by kind and name. The peak of a sum is the sum of the per-node peaks,
+/// which may have occurred at different times.
 ///
 /// Errors: `request_too_large`.
 pub fn merge(answers: Vec<(&Hostname, v1::NodeHistory)>, points: u32) -> Result<Vec<v1::Curve>, UserError> {
@@ -37,7 +38,8 @@ fn add(sum: &mut v1::Curve, other: &v1::Curve) {
     sum.peaks.iter_mut().zip(&other.peaks).for_each(|(sum, other)| *sum = peak(*sum, *other));
 }
 
-/// Gives the curves of one subject their figures for the whole period, and turns the time that requests have taken into a latency.
+/// Computes the statistics of one subject's time series over the whole period, and converts total request time to
+/// latency.
 fn finished(mut curves: Vec<v1::Curve>) -> Vec<v1::Curve> {
     for curve in &mut curves {
         let known = Vec::from_iter(curve.means.iter().filter(|mean| !mean.is_nan()).map(|mean| f64::from(*mean)));

@@ -1,26 +1,28 @@
-//! Writes and reads the rows of the rings. Pure.
+//! Encodes and decodes ring buffer rows. Pure.
 //!
-//! This is a stored format. A *slot* is a period of a ring's length, numbered from the Unix epoch on, and has the row `slot % rows`:
+//! This is an on-disk format. A *slot* is one time step of a ring buffer, numbered from the Unix epoch, and is stored
+//! in row `slot % rows`:
 //!
-//! | bytes, little-endian | |
+//! | Bytes, little-endian | Content |
 //! |---|---|
-//! | 4 | The number of the slot |
-//! | 4 | The number of its samples |
-//! | 4, 4 for each quantity | The sum and the highest of the samples, as floats |
-//! | 4 | The CRC-32 of the bytes before |
+//! | 4 | The slot number |
+//! | 4 | The number of samples |
+//! | 4, 4 for each quantity | The sum and the peak of the samples, as floats |
+//! | 4 | The CRC-32 of the preceding bytes |
 
-/// The time between two samples, milliseconds.
+/// The sampling interval, in milliseconds.
 pub const SAMPLE_MS: u64 = 10_000;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Ring {
     pub(crate) slot_ms: u64,
     pub(crate) rows: u64,
-    /// The rows of the rings before it in a file.
+    /// The number of rows in the preceding ring buffers of a file.
     rows_before: u64,
 }
 
-/// An hour, a day and 30 days. Each has a little more, so that a question for its whole time finds its first slot.
+/// The ring buffers for an hour, a day and 30 days. Each is slightly longer, so that a query for its full period still
+/// finds the first slot.
 pub(crate) const RINGS: [Ring; 3] = [
     Ring { slot_ms: SAMPLE_MS, rows: 400, rows_before: 0 },
     Ring { slot_ms: 60_000, rows: 1500, rows_before: 400 },
@@ -33,24 +35,24 @@ impl Ring {
         self.slot_ms * self.rows
     }
 
-    /// The place of a slot among all rows of a file.
+    /// Returns the index of a slot's row among all rows of a file.
     pub(crate) fn row_of(self, slot: u64) -> u64 {
         self.rows_before + slot % self.rows
     }
 }
 
-/// The sum and the highest of some measurements.
+/// The sum and the peak of some measurements.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
 pub(crate) struct Value {
     pub(crate) sum: f32,
     pub(crate) peak: f32,
 }
 
-/// Some samples of one subject.
+/// Aggregated samples of one subject.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct Row {
     pub(crate) samples: u32,
-    /// One for each quantity; none without a sample.
+    /// One value per quantity. Empty if there are no samples.
     pub(crate) values: Vec<Value>,
 }
 
@@ -75,7 +77,7 @@ impl Row {
         bytes
     }
 
-    /// `None` if the bytes are damaged, or of another slot.
+    /// Returns `None` if the bytes are corrupt or belong to a different slot.
     pub(crate) fn decode(bytes: &[u8], slot: u64) -> Option<Row> {
         let (content, checksum) = bytes.split_last_chunk::<4>()?;
         let [stored_slot, samples, values @ ..] = content.as_chunks::<4>().0 else { return None };
@@ -99,7 +101,7 @@ mod tests {
     #[test]
     fn fuzz_history_row() {
         jaco_fuzz::fuzz([[1; 12]], |data| {
-            // The fuzzer would not find the slot and the checksum.
+            // The fuzzer would not guess the slot and the checksum.
             let mut bytes = [&7_u32.to_le_bytes(), data].concat();
             bytes.extend(crc32fast::hash(&bytes).to_le_bytes());
             let encoded = Row::decode(&bytes, 7).map(|row| row.encode(7));

@@ -1,4 +1,4 @@
-//! Collects what a node has measured in 10 s. Pure.
+//! Collects a node's measurements for one 10 s interval. Pure.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -8,38 +8,39 @@ use jaco_types::{DeploymentName, Route, ServiceName, Stored, service_key};
 use crate::ring::{Row, Value};
 use crate::subject::{Kind, Subject};
 
-/// What a container or the machine has used.
+/// The resource usage of a container or of the host.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
 pub struct Used {
-    /// 1.5 is one and a half.
+    /// CPU usage. 1.5 means one and a half CPUs.
     pub processors: f64,
-    /// Without caches.
+    /// Memory usage, excluding caches.
     pub memory_bytes: u64,
-    /// Bytes from the network.
+    /// Bytes received from the network.
     pub received_per_second: u64,
-    /// Bytes to the network.
+    /// Bytes sent to the network.
     pub sent_per_second: u64,
-    /// Bytes from disks; for a container only.
+    /// Bytes read from disk. Containers only.
     pub read_per_second: u64,
-    /// Bytes to disks; for a container only.
+    /// Bytes written to disk. Containers only.
     pub written_per_second: u64,
 }
 
-/// The requests of a route that have ended.
+/// Counters for a route's completed requests.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Answers {
-    /// All of them.
+    /// The number of requests.
     pub requests: u64,
-    /// Those with a status of 500 or more.
+    /// The number of responses with a status of 500 or higher.
     pub errors: u64,
-    /// The sum of their durations.
+    /// The total duration of the requests.
     pub took: Duration,
 }
 
 impl Answers {
-    /// The answers between two readings of a route's counters, of which `self` is the later one.
+    /// Returns the difference between two readings of a route's counters, where `self` is the later one.
     ///
-    /// The counters begin at zero when the route is made anew. So if one has gone back, all answers of the later reading count.
+    /// The counters reset to zero when the route is recreated. If any counter has decreased, the whole later reading
+    /// therefore counts.
     pub fn since(self, before: Answers) -> Answers {
         let is_anew = self.requests < before.requests || self.errors < before.errors || self.took < before.took;
         if is_anew {
@@ -53,7 +54,7 @@ impl Answers {
     }
 }
 
-/// One look at a node. A service or a route that it lacks has used nothing there.
+/// One sample of a node. A service or route that is missing from it used nothing on that node.
 #[derive(Debug, Clone)]
 pub struct Sample {
     pub(crate) time_ms: u64,
@@ -65,7 +66,8 @@ fn row<const N: usize>(measured: [f64; N]) -> Row {
 }
 
 impl Sample {
-    /// `disks` are the used bytes of the data directory's disk, and of the engine's if that is another one.
+    /// Creates a sample. `disks` holds the used bytes of the data directory's disk, and of Docker's disk if that is a
+    /// different one.
     pub fn new(time_ms: u64, machine: Used, disks: (u64, Option<u64>)) -> Sample {
         let Used { processors, memory_bytes, received_per_second, sent_per_second, .. } = machine;
         let [memory, received, sent, disk, engine_disk] =
@@ -74,7 +76,7 @@ impl Sample {
         Sample { time_ms, rows: [(Subject::NODE, row([processors, memory, received, sent, disk, engine_disk]))].into() }
     }
 
-    /// Adds a container to its service.
+    /// Adds a container's usage to its service.
     pub fn add_replica(&mut self, deployment: &DeploymentName, service: &ServiceName, used: Used) {
         let name = service_key(deployment, service);
         let subject =
@@ -89,7 +91,7 @@ impl Sample {
         .map(|bytes| bytes as f64);
         let sum = self.rows.entry(subject).or_default();
         sum.add(&row([used.processors, memory, received, sent, read, written]));
-        // Replicas run side by side, so together they are one sample.
+        // Replicas run concurrently, so together they count as one sample.
         sum.samples = 1;
         sum.values.iter_mut().for_each(|value| value.peak = value.sum);
     }
@@ -100,7 +102,7 @@ impl Sample {
         self.rows.insert(subject, row([bytes as f64]));
     }
 
-    /// Adds the answers that a route has given within `period`.
+    /// Adds the requests that a route completed within `period`.
     pub fn add_route(&mut self, route: &Route, answers: Answers, period: Duration) {
         if answers.requests == 0 {
             return;
@@ -110,7 +112,7 @@ impl Sample {
         let requests = answers.requests as f64;
         let took = answers.took.as_secs_f64();
         let mut rates = row([requests, answers.errors as f64, took].map(|count| count / period.as_secs_f64().max(1.0)));
-        // The sum stays a rate, so that a mean over slots and nodes weighs each request alike.
+        // The sum stays a rate, so that a mean over slots and nodes weights all requests equally.
         if let Some(latency) = rates.values.last_mut() {
             latency.peak = (took / requests) as f32;
         }

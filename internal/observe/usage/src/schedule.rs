@@ -1,4 +1,4 @@
-//! Decides when a node takes its samples, and when it measures which volumes. Pure.
+//! Decides when a node takes samples, and when it measures which volumes. Pure.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -7,43 +7,43 @@ use jaco_types::VolumeCopy;
 
 use crate::ring::SAMPLE_MS;
 
-/// The time between two measurements while no volume is new.
+/// The interval between measurements while there is no new volume.
 const VOLUME_INTERVAL: Duration = Duration::from_mins(15);
-/// A measurement looks at every file, so the pause after it is this many times as long as it took.
+/// A measurement visits every file, so the cooldown after it is this multiple of its duration.
 const PAUSE_FACTOR: u32 = 500;
 const LONGEST_PAUSE: Duration = Duration::from_hours(24);
 
-/// The end of the slot whose sample comes next, milliseconds since the Unix epoch. It is never before `now_ms`.
+/// Returns the end of the next slot to sample, in milliseconds since the Unix epoch. It is never before `now_ms`.
 ///
-/// A slot that is about to end is passed over: after a timer that was a little early, it would get a second sample.
+/// A slot that is about to end is skipped, because a timer that fired slightly early would otherwise sample it twice.
 pub fn next_sample_ms(now_ms: u64) -> u64 {
     (now_ms + SAMPLE_MS / 10).next_multiple_of(SAMPLE_MS)
 }
 
-/// Whether a copy has a curve of its size. Only a volume with data that counts has one.
+/// Returns whether a copy's size is recorded. Only a volume with current data is measured.
 pub fn is_measured(copy: &VolumeCopy) -> bool {
     copy.is_written && !copy.is_superseded() && !copy.is_file() && !copy.is_host_path()
 }
 
-/// Says when the volumes of one node are measured.
+/// Decides when a node's volumes are measured.
 #[derive(Debug, Default)]
 pub struct VolumeSchedule {
-    /// The volumes at the last look, by their names in the engine.
+    /// The volumes at the last poll, by Docker volume name.
     seen: BTreeSet<String>,
-    /// The volumes for which the last measurement was made.
+    /// The volumes that the last measurement covered.
     measured: BTreeSet<String>,
     measured_at: Option<Instant>,
 }
 
 impl VolumeSchedule {
-    /// The time before each [`look`](VolumeSchedule::look).
+    /// The delay before each [`poll`](VolumeSchedule::poll).
     pub const TICK: Duration = Duration::from_secs(10);
 
-    /// Notes the copies that the node has, and returns whether a measurement begins now.
+    /// Records the node's copies, and returns whether to start a measurement.
     pub fn look<'a>(&mut self, copies: impl IntoIterator<Item = &'a VolumeCopy>, now: Instant) -> bool {
         let present: BTreeSet<String> =
             copies.into_iter().filter(|copy| is_measured(copy)).map(|copy| copy.volume.clone()).collect();
-        // A volume counts as written before its container starts. Its first size should not be that of this moment.
+        // A volume counts as written before its container starts, which is too early to measure its first size.
         let seen_twice: BTreeSet<String> = present.intersection(&self.seen).cloned().collect();
         self.seen = present;
 
@@ -57,7 +57,7 @@ impl VolumeSchedule {
         begins
     }
 
-    /// The pause after a measurement that took this long. Not even a new volume is measured during it.
+    /// Returns the cooldown after a measurement that took this long. Not even a new volume is measured during it.
     pub fn pause_after(took: Duration) -> Duration {
         took.saturating_mul(PAUSE_FACTOR).min(LONGEST_PAUSE)
     }
@@ -75,7 +75,7 @@ mod tests {
         VolumeCopy { is_written: true, ..copy }
     }
 
-    /// Looks every 10 s for 2000 s, and returns the seconds at which a measurement begins.
+    /// Polls every 10 s for 2000 s, and returns the seconds at which a measurement starts.
     fn measurements(copies_at: impl Fn(u64) -> Vec<VolumeCopy>) -> Vec<u64> {
         let start = Instant::now();
         let mut schedule = VolumeSchedule::default();

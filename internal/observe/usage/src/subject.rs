@@ -1,6 +1,6 @@
-//! Names the things that have a history, and their quantities.
+//! Defines the subjects that have a usage history, and their metrics.
 
-/// The kinds of subjects, in the order of an answer.
+/// The kinds of subjects, in response order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Kind {
     Node,
@@ -27,7 +27,7 @@ impl Kind {
         [Kind::Node, Kind::Service, Kind::Volume, Kind::Route].into_iter().find(|kind| kind.as_str() == text)
     }
 
-    /// The values of a row, in their stored order.
+    /// Returns the metric names of a row's values, in storage order.
     pub(crate) fn quantities(self) -> &'static [&'static str] {
         match self {
             Kind::Node => {
@@ -47,7 +47,7 @@ impl Kind {
     }
 }
 
-/// A thing that has a history.
+/// A node, service, volume or route that has a usage history.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Subject {
     pub(crate) kind: Kind,
@@ -55,7 +55,7 @@ pub(crate) struct Subject {
     pub(crate) deployment: String,
     /// Empty for the node and for a volume.
     pub(crate) service: String,
-    /// As users write it. Empty for the node, which may get another name.
+    /// The user-facing name. Empty for the node, which may be renamed.
     pub(crate) name: String,
 }
 
@@ -63,7 +63,7 @@ impl Subject {
     pub(crate) const NODE: Subject =
         Subject { kind: Kind::Node, deployment: String::new(), service: String::new(), name: String::new() };
 
-    /// The text at the beginning of its file.
+    /// Returns the text in the header of the subject's file.
     pub(crate) fn to_text(&self) -> String {
         format!("{} {} {} {}", self.kind.as_str(), self.deployment, self.service, self.name)
     }

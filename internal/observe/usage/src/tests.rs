@@ -1,4 +1,4 @@
-//! Tests the history with real files, and with samples whose times the tests choose.
+//! Tests the usage history with real files, and with samples at controlled times.
 
 use std::os::unix::fs::FileExt;
 use std::time::Duration;
@@ -31,7 +31,7 @@ impl Node {
         self.history = History::new(self.folder.path().to_owned());
     }
 
-    /// Takes a sample at each time, which counts from `START`.
+    /// Takes a sample at each of these times, which are relative to `START`.
     fn run(&self, times: impl IntoIterator<Item = u64>, fill: impl Fn(u64, &mut Sample)) {
         for time in times {
             let mut sample = Sample::new(START + time, Used { processors: 1.0, ..Used::default() }, (5, None));
@@ -64,7 +64,7 @@ fn curves(nodes: &[&Node], question: &v1::NodeHistoryRequest) -> Vec<v1::Curve> 
     merge(answers.collect(), question.points).unwrap()
 }
 
-/// The points of a curve as `mean/peak`, and after a bar those of the whole period.
+/// Formats the points of a time series as `mean/peak`, followed by a bar and the values for the whole period.
 fn shown(nodes: &[&Node], question: &v1::NodeHistoryRequest, name: &str, quantity: &str) -> String {
     let curve =
         curves(nodes, question).into_iter().find(|curve| curve.name == name && curve.quantity == quantity).unwrap();

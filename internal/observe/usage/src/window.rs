@@ -1,4 +1,4 @@
-//! Chooses the ring and the points for a period. Pure.
+//! Chooses the ring buffer and the data points for a period. Pure.
 
 use jaco_proto::v1;
 use jaco_types::UserError;
@@ -8,8 +8,8 @@ use crate::ring::{LONGEST_RING, RINGS, Ring};
 
 const MAX_POINTS: u32 = 1000;
 
-/// The question to each node, without its selection of subjects. It uses the finest ring that has the whole period. A period that begins
-/// before the longest ring is shortened.
+/// Builds the query for each node, without the subject selection. Uses the highest-resolution ring buffer that covers
+/// the whole period. A period that starts before the longest ring buffer is shortened.
 ///
 /// Errors: `validation_failed`.
 pub fn window(request: &v1::UsageHistoryRequest, now_ms: u64) -> Result<v1::NodeHistoryRequest, UserError> {
@@ -25,12 +25,12 @@ pub fn window(request: &v1::UsageHistoryRequest, now_ms: u64) -> Result<v1::Node
         return Err(HistoryError::TooLongAgo.into());
     }
     let ring = RINGS.into_iter().find(|ring| now_ms - since_ms <= ring.length_ms()).unwrap_or(LONGEST_RING);
-    // Rounded, so that the time which the request has taken does not make a day one slot longer.
+    // Round, so that request latency does not make a day one slot longer.
     let slots = ((until_ms - since_ms + ring.slot_ms / 2) / ring.slot_ms).max(1);
     let slots_in_step = slots.div_ceil(request.points.into());
     let points = slots.div_ceil(slots_in_step);
     let step_ms = slots_in_step * ring.slot_ms;
-    // A last point of only the running slot would often be empty.
+    // A last point that covers only the current slot would often be empty.
     let end_slot = if slots_in_step == 1 { until_ms / ring.slot_ms } else { until_ms.div_ceil(ring.slot_ms) };
     Ok(v1::NodeHistoryRequest {
         start_ms: (end_slot * ring.slot_ms).saturating_sub(points * step_ms),
@@ -41,11 +41,11 @@ pub fn window(request: &v1::UsageHistoryRequest, now_ms: u64) -> Result<v1::Node
     })
 }
 
-/// The ring that a question is for, and the end of its period.
+/// Returns the ring buffer that a query targets, and the end of its period.
 pub(crate) fn ring_of(request: &v1::NodeHistoryRequest) -> Result<(Ring, u64), HistoryError> {
     let ring = RINGS.into_iter().find(|ring| ring.slot_ms == request.slot_ms).ok_or(HistoryError::NoRing)?;
     let length_ms = request.step_ms.checked_mul(request.points.into()).ok_or(HistoryError::NoRing)?;
-    // The last step may reach beyond the period.
+    // The last step may extend beyond the period.
     let is_bounded = request.points <= MAX_POINTS && (1..=2 * ring.length_ms()).contains(&length_ms);
     if !is_bounded {
         return Err(HistoryError::NoRing);

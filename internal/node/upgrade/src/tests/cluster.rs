@@ -1,4 +1,4 @@
-//! Tests the order in which the nodes of a cluster are upgraded, and when that stops.
+//! Tests the order in which a cluster's nodes are upgraded, and when the upgrade stops.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -13,7 +13,7 @@ use super::assert_error;
 use super::server::FOLDER;
 use crate::{Cluster, ClusterUpgrade};
 
-/// An answer to the question for the latest upgrade.
+/// A response to the query for the latest upgrade.
 enum Answer {
     State(UpgradeState),
     Failed(&'static str),
@@ -21,12 +21,12 @@ enum Answer {
     Error(ErrorCode),
 }
 
-/// The nodes `a`, `b` and `c`, which `a` leads.
+/// The nodes `a`, `b` and `c`, with `a` as the leader.
 #[derive(Default)]
 struct Fake {
-    /// The next answers. After them each upgrade has succeeded.
+    /// The next responses. After these, every upgrade reports success.
     answers: RefCell<VecDeque<Answer>>,
-    /// A node that is down from its upgrade on.
+    /// A node that stays down after its upgrade.
     stays_away: Option<&'static str>,
     has_no_cluster: bool,
     requests: RefCell<Vec<RequestUpgradeRequest>>,
@@ -37,7 +37,7 @@ impl Fake {
         Fake { answers: RefCell::new(answers.into_iter().collect()), ..Fake::default() }
     }
 
-    /// The names of the nodes that were asked, in one word.
+    /// Returns the concatenated names of the nodes that received an upgrade request.
     fn asked(&self) -> String {
         self.requests.borrow().iter().map(|request| request.hostname.as_str()).collect()
     }

@@ -1,4 +1,4 @@
-//! Tests which files an upgrade leaves, also when it fails midway.
+//! Tests which files an upgrade leaves behind, including when it fails midway.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -124,7 +124,8 @@ async fn a_rename_that_fails_after_others_brings_the_previous_files_back() {
 
 #[tokio::test(start_paused = true)]
 async fn the_daemon_is_renamed_last() {
-    // Another version is installed than the one that runs, so the `.prev` files stay, and going back fails at the first.
+    // The installed version differs from the running one, so the `.prev` files are kept, and the rollback fails at the
+    // first of them.
     let mut node = Node::new();
     node.write("bin/jacod", "0.2.2 works");
     fs::create_dir(node.path("bin/jacod.prev")).unwrap();

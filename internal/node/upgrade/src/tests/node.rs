@@ -1,19 +1,19 @@
 //! Fakes a node: its systemd, its daemon and its package manager.
 //!
-//! The file `jacod` is a text: a version and a behaviour. A restart reads that file, so the daemon that runs is the one that the upgrade
-//! has really put in place.
+//! The `jacod` file is a text file with a version and a behavior. A restart reads that file, so the running daemon is
+//! the one that the upgrade actually installed.
 //!
-//! | behaviour | the daemon |
+//! | Behavior | The daemon |
 //! |---|---|
-//! | `works` | is ready at once |
+//! | `works` | is ready immediately |
 //! | `slow` | is ready after 20 s |
-//! | `unready` | answers, but has no majority |
-//! | `mute` | starts, but does not answer |
-//! | `hangs` | never finishes its start |
-//! | `fails` | does not start, and leaves a reason |
-//! | `crashes` | ends every 3 s, and is started again |
-//! | `exits` | ends after 3 s |
-//! | `misconfigured` | refuses the configuration |
+//! | `unready` | responds, but has no quorum |
+//! | `mute` | starts, but does not respond |
+//! | `hangs` | never finishes starting |
+//! | `fails` | fails to start, and reports a reason |
+//! | `crashes` | exits every 3 s, and is restarted |
+//! | `exits` | exits after 3 s |
+//! | `misconfigured` | rejects the configuration |
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
@@ -38,20 +38,20 @@ pub(super) struct Node {
     pub(super) layout: Layout,
     /// `None` while the unit is stopped.
     process: RefCell<Option<Process>>,
-    /// The text of a `jacod` elsewhere, which the unit starts in place of the installed one.
+    /// The content of a `jacod` elsewhere, which the unit starts instead of the installed one.
     pub(super) unit_starts: Option<String>,
-    /// The number of the restarts that fail, counted from 1.
+    /// Which restarts fail, counted from 1.
     pub(super) failing_restarts: Vec<usize>,
-    /// `None`: the node has no cluster.
+    /// `None` if the node is not in a cluster.
     pub(super) feature_level: Option<u32>,
-    /// The answers to the next requests for the turn. Later ones succeed.
+    /// The errors for the next upgrade lock requests. Later requests succeed.
     pub(super) turn_refusals: RefCell<VecDeque<ErrorCode>>,
     pub(super) loses_report: bool,
     pub(super) owner: Option<PackageManager>,
     pub(super) package_fault: Option<PackageFault>,
     /// A file that disappears while the new daemon checks the configuration.
     pub(super) vanishes: Option<&'static str>,
-    /// The calls that change something, in their order.
+    /// The calls with side effects, in order.
     pub(super) calls: RefCell<Vec<&'static str>>,
     pub(super) turn_ids: RefCell<Vec<u64>>,
     pub(super) reports: RefCell<Vec<UpgradeOutcome>>,
@@ -83,7 +83,7 @@ impl Process {
 }
 
 impl Node {
-    /// A ready member of a cluster, installed from a tarball.
+    /// Creates a ready cluster member that was installed from a tarball.
     pub(super) fn new() -> Node {
         Node::with_daemon("works")
     }
@@ -136,7 +136,7 @@ impl Node {
         crate::install(request, &self.layout, self, server).await
     }
 
-    /// Expects an error that leaves the files, the daemon and Ctrl-C alone.
+    /// Expects an error that leaves the files, the daemon and signal handling unchanged.
     pub(super) async fn refuses(&self, request: &Request<'_>, server: &Server) -> UserError {
         let before = self.files();
         let error = self.install(request, server).await.unwrap_err();
@@ -146,7 +146,7 @@ impl Node {
         error
     }
 
-    /// Does what a package does: it keeps the previous files, and replaces `jacod`.
+    /// Simulates a package installation: keeps the previous files, and replaces `jacod`.
     pub(super) fn unpack(&self, daemon: &str) {
         for file in ["bin/jacod", "bin/jaco", "units/jaco.service"] {
             self.write(&format!("{file}.prev"), &self.read(file));
@@ -167,7 +167,7 @@ impl Node {
         fs::read_to_string(self.path(file)).unwrap()
     }
 
-    /// All installed files with their texts.
+    /// Returns all installed files with their contents.
     pub(super) fn files(&self) -> BTreeMap<String, String> {
         let mut files = BTreeMap::new();
         let mut folders = vec![self.path("")];
@@ -184,7 +184,7 @@ impl Node {
         files
     }
 
-    /// The same without the `.prev` files.
+    /// Returns the installed files, excluding the `.prev` files.
     pub(super) fn files_in_use(&self) -> BTreeMap<String, String> {
         self.files().into_iter().filter(|(name, _)| !name.ends_with(".prev")).collect()
     }
@@ -319,7 +319,7 @@ impl Programs for Node {
         self.called("install package");
         let mut words = words(&command);
         let package = words.pop().unwrap();
-        // apt-get takes only a name with this ending for a file.
+        // apt-get treats an argument as a file only if it has this extension.
         assert!(words[0] != "apt-get" || package.ends_with(".deb"), "{package}");
         self.package_commands.borrow_mut().push(words.join(" "));
         if self.package_fault != Some(PackageFault::BeforeUnpacking) {

@@ -1,4 +1,4 @@
-//! Tests the upgrade of programs that belong to a package manager.
+//! Tests upgrades of binaries that belong to a package.
 
 use std::time::Duration;
 

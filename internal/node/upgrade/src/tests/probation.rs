@@ -1,4 +1,4 @@
-//! Tests which new daemons pass their probation, and that the previous one comes back after the others.
+//! Tests which new daemons pass the post-upgrade health check, and that all others are rolled back.
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ fn assert_does_not_work(error: &UserError, reason: &str, state: &str) {
     assert_error(error, ErrorCode::UpgradeFailed, &message);
 }
 
-/// Installs a release whose daemon behaves like this, and expects the previous one back after this many seconds.
+/// Installs a release whose daemon has this behavior, and expects a rollback after this many seconds.
 async fn assert_goes_back(behaviour: &str, reason: &str, seconds: u64) -> Node {
     let node = Node::new();
     let before = node.files();

@@ -20,7 +20,8 @@ use crate::{Download, DownloadError};
 
 pub(super) const FOLDER: &str = "https://releases.invalid/jaco";
 
-/// A key pair of minisign, made from one byte. All have the same id, so that only the signature tells them apart.
+/// A minisign key pair derived from one byte. All pairs share one key ID, so that only the signature distinguishes
+/// them.
 pub(crate) struct Key(u8);
 
 impl Key {
@@ -49,7 +50,7 @@ impl Key {
     }
 }
 
-/// The folder of one release.
+/// Serves the directory of one release.
 pub(super) struct Server {
     pub(super) files: BTreeMap<String, Vec<u8>>,
     /// The names of the files that were fetched.
@@ -57,17 +58,17 @@ pub(super) struct Server {
 }
 
 impl Server {
-    /// The next version, which works.
+    /// Serves a working next version.
     pub(super) fn good() -> Server {
         Server::with_daemon("works")
     }
 
-    /// The next version, whose daemon behaves like this on a [`super::node::Node`].
+    /// Serves the next version, whose daemon has this behavior on a [`super::node::Node`].
     pub(super) fn with_daemon(behaviour: &str) -> Server {
         Server::of(NEW, LEVEL, behaviour)
     }
 
-    /// A package of the release has only the text of its `jacod`.
+    /// The release's packages contain only the text of its `jacod`.
     pub(super) fn of(version: &str, feature_level: u32, behaviour: &str) -> Server {
         let daemon = format!("{version} {behaviour}");
         let tarball = pack(&[
@@ -87,7 +88,7 @@ impl Server {
         server
     }
 
-    /// The next version, with this file as its signed tarball.
+    /// Serves the next version, with this file as its signed tarball.
     pub(super) fn with_tarball(tarball: Vec<u8>) -> Server {
         let mut server = Server::good();
         server.files.insert(tarball_name(NEW), tarball);
@@ -95,7 +96,7 @@ impl Server {
         server
     }
 
-    /// Lists the files with their present digests, and signs the list.
+    /// Lists the files with their current digests, and signs the list.
     pub(super) fn sign(&mut self, key: &Key, comment: &str) {
         let listed = self.files.iter().filter(|(name, _)| name.starts_with("jaco"));
         let digest = |content| hex::encode(<Sha256 as sha2::Digest>::digest(content));
@@ -121,7 +122,7 @@ pub(super) fn tarball_name(version: &str) -> String {
     format!("jaco-{version}-linux-{ARCH}.tar.gz")
 }
 
-/// Each entry is a type, a path and a content. The path is not checked.
+/// Builds a tarball. Each entry has a type, a path and its content. Paths are not validated.
 pub(super) fn pack(entries: &[(EntryType, &str, &str)]) -> Vec<u8> {
     let mut archive = tar::Builder::new(GzEncoder::new(Vec::new(), Compression::fast()));
     for (kind, path, content) in entries {

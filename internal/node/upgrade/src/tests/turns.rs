@@ -1,4 +1,5 @@
-//! Tests that a node restarts only in its turn, when it may do without, and what it reports at the end.
+//! Tests that a node restarts only while it holds the upgrade lock, when it may skip the lock, and what it reports at
+//! the end.
 
 use std::time::Duration;
 
@@ -10,7 +11,7 @@ use super::node::Node;
 use super::server::Server;
 use super::{FORCED, NEW, OLD, PLAIN, REQUESTED, assert_error, restarted};
 
-/// A node whose cluster refuses the turn this many times.
+/// Creates a node whose cluster denies the upgrade lock this many times.
 fn refused(code: ErrorCode, times: usize) -> Node {
     let node = Node::new();
     node.turn_refusals.replace(vec![code; times].into());
@@ -82,7 +83,7 @@ async fn a_report_that_is_lost_does_not_fail_the_upgrade() {
     assert_eq!(*node.warnings.borrow(), ["other nodes get their turn only in 10 minutes: no leader"]);
 }
 
-/// Restarts the node after a package, and returns the seconds before the probation.
+/// Restarts the node after a package installation, and returns the seconds that passed before the health check.
 async fn seconds_of_wait(node: &Node) -> u64 {
     node.unpack("0.2.1 works");
     let begun = Instant::now();

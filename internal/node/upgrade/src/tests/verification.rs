@@ -1,4 +1,4 @@
-//! Tests that a release without the right signature and digest touches nothing.
+//! Tests that a release without a valid signature and digest changes nothing.
 
 use jaco_types::ErrorCode;
 

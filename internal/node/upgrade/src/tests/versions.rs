@@ -1,4 +1,4 @@
-//! Tests which version and which feature level the rules are given.
+//! Tests which version and feature level the upgrade rules are applied to.
 
 use jaco_types::ErrorCode;
 

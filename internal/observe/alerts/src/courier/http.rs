@@ -1,7 +1,7 @@
-//! Makes the request for each service that takes HTTP, and reads its answer. Pure.
+//! Builds the request for each HTTP-based service, and interprets its response. Does no I/O.
 //!
-//! A message has names and errors that users and their programs have chosen. In each service they must stay text: no markup, no preview
-//! of a link, and no mention that wakes a whole channel.
+//! A message contains names and errors that users and their applications control. Every service must treat them as
+//! plain text: no markup, no link previews, and no mentions that notify a whole channel.
 
 use std::time::Duration;
 
@@ -13,15 +13,16 @@ use super::Undelivered;
 use crate::message::Message;
 use crate::target::{Service, Target, ntfy_topic};
 
-/// Slack splits or cuts a text beyond about this many characters.
+/// Slack splits or truncates text beyond about this many characters.
 const SLACK_CHARACTERS: usize = 4000;
 const DISCORD_CHARACTERS: usize = 2000;
 const TELEGRAM_CHARACTERS: usize = 4096;
-/// From 4,096 bytes on ntfy makes an attachment, and its JSON may have 8,192 with the title and all escapes.
+/// ntfy turns 4,096 bytes or more into an attachment, and limits the JSON to 8,192 bytes including the title and
+/// escapes.
 const NTFY_BYTES: usize = 3500;
-/// Discord's flag `SUPPRESS_EMBEDS`.
+/// Discord's `SUPPRESS_EMBEDS` flag.
 const NO_PREVIEWS: u32 = 1 << 2;
-/// The longest pause that is believed.
+/// The longest retry delay that a target may request.
 const LONGEST_PAUSE: Duration = Duration::from_hours(6);
 
 pub(super) fn request(target: &Target, mut url: Url, message: &Message) -> Result<Request, String> {
@@ -34,7 +35,7 @@ pub(super) fn request(target: &Target, mut url: Url, message: &Message) -> Resul
             json!({"text": text, "mrkdwn": false, "parse": "none", "unfurl_links": false, "unfurl_media": false})
         }
         Service::Discord => {
-            // Without it, Discord answers before it knows whether the message is saved.
+            // Without this, Discord responds before it knows whether the message was saved.
             url.query_pairs_mut().append_pair("wait", "true");
             let content = with_title(message, DISCORD_CHARACTERS, for_discord);
             json!({"content": content, "allowed_mentions": {"parse": []}, "flags": NO_PREVIEWS})
@@ -42,12 +43,12 @@ pub(super) fn request(target: &Target, mut url: Url, message: &Message) -> Resul
         Service::Telegram => {
             url.set_path(&format!("{}/sendMessage", url.path()));
             let text = with_title(message, TELEGRAM_CHARACTERS, str::to_owned);
-            // Telegram finds mentions and links in any text, but not in a block of code.
+            // Telegram detects mentions and links in any text except code blocks.
             let entities = json!([{"type": "pre", "offset": 0, "length": utf16_length(&text)}]);
             json!({"chat_id": target.chat, "text": text, "entities": entities, "link_preview_options": {"is_disabled": true}})
         }
         Service::Ntfy => {
-            // As JSON, the title needs no header. That form goes to the root of the server.
+            // With JSON, the title needs no header. JSON requests go to the server's root path.
             let topic = ntfy_topic(&url)?.to_owned();
             let root = url.path().trim_end_matches('/').strip_suffix(&topic).unwrap_or("/").to_owned();
             url.set_path(&root);
@@ -63,19 +64,19 @@ pub(super) fn request(target: &Target, mut url: Url, message: &Message) -> Resul
     Ok(Request::post(url, "application/json", body.to_string()))
 }
 
-/// No service counts a character as more than this does.
+/// Returns the length in UTF-16 code units. No service counts characters as longer than this.
 fn utf16_length(text: &str) -> usize {
     text.encode_utf16().count()
 }
 
-/// A chat has no place for a title, so the first line names the cluster.
+/// Chat messages have no title field, so the first line names the cluster.
 fn with_title(message: &Message, limit: usize, escape: fn(&str) -> String) -> String {
     let first_line = escape(&format!("{}\n", message.origin()));
     let text = message.text(limit - utf16_length(&first_line), |text| utf16_length(&escape(text)));
     first_line + &escape(&text)
 }
 
-/// All of Slack's mentions and links with a label are written between `<` and `>`.
+/// All Slack mentions and labeled links are enclosed in `<` and `>`.
 fn for_slack(text: &str) -> String {
     text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;")
 }
@@ -88,7 +89,7 @@ fn for_discord(text: &str) -> String {
 pub(super) fn outcome(service: Service, reply: &Reply) -> Result<(), Undelivered> {
     let reason = reply.status_text();
     match reply.status.as_u16() {
-        // So does the hosted Healthchecks answer for a check that does not exist.
+        // This is how hosted Healthchecks responds for a check that does not exist.
         200 if service == Service::Heartbeat && reply.body.starts_with(b"OK (not found)") => {
             Err(Undelivered::Refused("it knows no check with this URL".to_owned()))
         }
@@ -101,7 +102,7 @@ pub(super) fn outcome(service: Service, reply: &Reply) -> Result<(), Undelivered
             )))
         }
         408 | 429 | 500..=599 => Err(Undelivered::Later(reason, reply.pause.max(pause_in_body(reply)))),
-        // Discord bars an address that keeps calling a deleted webhook.
+        // Discord bans addresses that keep calling a deleted webhook.
         404 if service == Service::Discord => Err(Undelivered::Gone(format!("{reason}, so its webhook was deleted"))),
         _ => Err(Undelivered::Refused(reason)),
     }
@@ -111,7 +112,8 @@ fn new_chat(reply: &Reply) -> Option<i64> {
     serde_json::from_slice::<Value>(&reply.body).ok()?.pointer("/parameters/migrate_to_chat_id")?.as_i64()
 }
 
-/// Discord has it at the top, with fractions. Telegram has it in `parameters`.
+/// Returns the retry delay from the body. Discord has it at the top level, with fractions; Telegram has it in
+/// `parameters`.
 fn pause_in_body(reply: &Reply) -> Option<Duration> {
     let body: Value = serde_json::from_slice(&reply.body).ok()?;
     let seconds = body.get("retry_after").or(body.pointer("/parameters/retry_after"))?.as_f64()?;

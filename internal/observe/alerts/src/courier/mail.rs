@@ -1,4 +1,4 @@
-//! Sends a message as a mail.
+//! Sends a message by email.
 
 use std::time::Duration;
 
@@ -13,11 +13,11 @@ use super::{Undelivered, mail_connection};
 use crate::message::Message;
 use crate::target::{MailTls, Target};
 
-/// Time for all of it. Some servers hold back their greeting for a while, to find senders of spam.
+/// The timeout for the whole delivery. Some servers delay their greeting to detect spammers.
 const TIME_LIMIT: Duration = Duration::from_secs(40);
 const QUIT_TIME_LIMIT: Duration = Duration::from_secs(2);
 
-/// The outer error says why the server has given no answer.
+/// The outer error is the reason why the server did not respond.
 pub(super) async fn send(target: &Target, url: &Url, message: &Message) -> Result<Result<(), Undelivered>, String> {
     let mail = compose(target, message)?;
     let tls = MailTls::of(url)?;
@@ -36,7 +36,7 @@ pub(super) async fn send(target: &Target, url: &Url, message: &Message) -> Resul
     let late = |_| format!("no answer for {} s", TIME_LIMIT.as_secs());
     match timeout(TIME_LIMIT, Box::pin(sent)).await.map_err(late)?? {
         Ok(mut connection) => {
-            // The mail is taken, whatever becomes of this.
+            // The server has accepted the email, whether or not this succeeds.
             drop(timeout(QUIT_TIME_LIMIT, connection.quit()).await);
             Ok(Ok(()))
         }
@@ -44,7 +44,7 @@ pub(super) async fn send(target: &Target, url: &Url, message: &Message) -> Resul
     }
 }
 
-/// The library's text would quote the server.
+/// Converts an SMTP error without using the library's message, which would quote the server.
 fn undelivered(error: &lettre::transport::smtp::Error) -> Undelivered {
     let Some(code) = error.status().map(u16::from) else {
         if error.is_client() {
@@ -62,11 +62,11 @@ fn undelivered(error: &lettre::transport::smtp::Error) -> Undelivered {
     if error.is_permanent() { Undelivered::Refused(reason) } else { Undelivered::Later(reason, None) }
 }
 
-/// The library encodes the headers, so no text can begin another one.
+/// The library encodes the headers, so no text can inject another header.
 fn compose(target: &Target, message: &Message) -> Result<lettre::Message, String> {
     let (from, recipients) = target.mailboxes()?;
     let id = format!("<{:032x}@{}>", rand::random::<u128>(), from.email.domain());
-    // It keeps automatic replies away (RFC 3834).
+    // Suppresses automatic replies (RFC 3834).
     let automatic = HeaderValue::new(HeaderName::new_from_ascii_str("Auto-Submitted"), "auto-generated".to_owned());
     let builder = lettre::Message::builder().from(from).subject(message.title()).message_id(Some(id));
     let builder = recipients.into_iter().fold(builder, |builder, to| builder.to(to));
@@ -83,7 +83,7 @@ mod tests {
     use crate::courier::{Courier, NetworkCourier};
     use crate::tests::{mail_target, message};
 
-    /// Delivers to a server that gives these answers in turn. Returns the outcome, and what the server has read.
+    /// Delivers to a server that sends these responses in order. Returns the outcome, and what the server received.
     async fn deliver(url: &str, answers: &[&str]) -> (String, String) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let target = mail_target(&url.replace("HOST", &listener.local_addr().unwrap().to_string())).unwrap();

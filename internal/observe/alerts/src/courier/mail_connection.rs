@@ -1,6 +1,6 @@
-//! Connects to a mail server, up to where the library of SMTP takes over.
+//! Opens the connection to a mail server, up to the point where the SMTP library takes over.
 //!
-//! That library would make its own configuration of TLS, so STARTTLS is done here.
+//! STARTTLS is performed here, because that library would use its own TLS configuration.
 
 use std::fmt;
 use std::io;
@@ -17,12 +17,12 @@ use url::Url;
 
 use crate::target::MailTls;
 
-/// All that a server may say on one connection.
+/// The maximum number of bytes that a server may send on one connection.
 const ANSWER_BYTES: u64 = 64 << 10;
-/// The library waits for a greeting, and a server sends none after STARTTLS.
+/// A synthetic greeting: the library waits for one, but a server sends none after STARTTLS.
 const GREETING: &[u8] = b"220 ready\r\n";
 
-/// Returns the connection, and the name for `EHLO`.
+/// Returns the connection, and the client name for `EHLO`.
 pub(super) async fn open(
     url: &Url,
     tls: MailTls,
@@ -38,7 +38,7 @@ pub(super) async fn open(
     let opened = async {
         let mut stream = connect(&url).await?;
         let server_address = stream.peer_addr()?;
-        // A host name of the cluster is not one that the server could look up.
+        // Use the IP address, because the server could not resolve a cluster hostname.
         let own_name = match stream.local_addr()?.ip() {
             IpAddr::V4(address) => ClientId::Ipv4(address),
             IpAddr::V6(address) => ClientId::Ipv6(address),
@@ -55,7 +55,8 @@ pub(super) async fn open(
     opened.await.map_err(|error: io::Error| cause(&error))
 }
 
-/// What the server has sent beyond its last answer is dropped with the buffer, as RFC 3207 demands.
+/// Negotiates STARTTLS. Anything that the server sent after its last response is discarded with the buffer, as RFC 3207
+/// requires.
 async fn ask_for_tls(stream: &mut TcpStream, own_name: &ClientId) -> io::Result<()> {
     let (reader, mut writer) = stream.split();
     let mut answers = BufReader::new(reader.take(ANSWER_BYTES));
@@ -89,7 +90,7 @@ struct Connection {
 }
 
 impl Connection {
-    /// Its reader gets `first` before the bytes of the stream.
+    /// Wraps a stream. Reads return `first` before the stream's own bytes.
     fn over(
         stream: impl AsyncRead + AsyncWrite + Send + Sync + 'static,
         first: &'static [u8],

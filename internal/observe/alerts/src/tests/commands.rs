@@ -1,4 +1,4 @@
-//! Tests the commands of an admin, and the check of a target.
+//! Tests the admin commands and target validation.
 
 use std::time::Duration;
 

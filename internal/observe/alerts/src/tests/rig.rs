@@ -1,4 +1,4 @@
-//! Runs the alerts of the node `a` in a cluster of `a`, `b` and `c`. All clocks follow the paused time of the test.
+//! Runs alerting on node `a` in a cluster of `a`, `b` and `c`. All clocks follow the test's paused time.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex};
@@ -23,13 +23,13 @@ use crate::{Alerts, Command, Courier, Message, Parts, Target, Undelivered};
 const NEW_YEAR_2027_MS: u64 = 1_798_761_600_000;
 const CUT_OFF: Leadership = Leadership::Follower { leader: None };
 
-/// All that surrounds the alerts.
+/// The fake environment: store, clock, health data and notifier.
 pub(super) struct World {
     pub(super) store: Arc<DisturbedStore>,
     began: Instant,
-    /// By host: the next answers, of which `None` hangs for 50 s. Without one, the message is taken.
+    /// The queued responses by host; `None` hangs for 50 s. If the queue is empty, the delivery succeeds.
     pub(super) answers: Mutex<BTreeMap<String, VecDeque<Option<Undelivered>>>>,
-    /// The second, the host and the message of each attempt, and whether it was taken.
+    /// The second, host and message of each attempt, and whether it succeeded.
     attempts: Mutex<Vec<(u64, String, Message, bool)>>,
 }
 
@@ -79,7 +79,7 @@ pub(super) struct Rig {
 }
 
 impl Rig {
-    /// The 30 replicas of `shop/web` are all on `c`. Each of these names is a webhook at the host of that name.
+    /// All 30 replicas of `shop/web` are on `c`. Each name in `targets` becomes a webhook at the host with that name.
     pub(super) async fn new(targets: &[&str]) -> Rig {
         let (cluster, secret) = (cluster_store(&["a", "b", "c"]), SealSecretKey::generate().unwrap());
         let view = cluster.store.view();
@@ -124,7 +124,7 @@ impl Rig {
         rig
     }
 
-    /// As a new leader, it has nothing but the store.
+    /// Restarts alerting with nothing but the store, like a new leader.
     pub(super) async fn restart(&mut self) {
         self.running.shutdown().await;
         let alerts = self.alerts.clone();
@@ -142,7 +142,7 @@ impl Rig {
         self.cluster.write(|transaction| _ = transaction.put(NodeStatus { state, ..status })).unwrap();
     }
 
-    /// Takes the majority away from `a`, or lets it lead again.
+    /// Makes `a` lose its quorum, or makes it the leader again.
     pub(super) fn set_cut_off(&self, is_cut_off: bool) {
         let leading = Leadership::Leader { term: self.cluster.store.view().term() };
         self.cluster.store.set_leadership(if is_cut_off { CUT_OFF } else { leading });
@@ -152,9 +152,9 @@ impl Rig {
         self.world.answers.lock().unwrap().entry(host.into()).or_default().extend(answers);
     }
 
-    /// Lets time pass. Returns the attempts of that time as `<second> <host> <title>`, with a `?` for one that has failed.
+    /// Advances time. Returns the attempts in that period as `<second> <host> <title>`, with a `?` for a failed one.
     pub(super) async fn pass(&self, seconds: u64) -> Vec<String> {
-        // So that no change of a test comes at the very moment of a look.
+        // Ensures that no change by a test coincides exactly with a check.
         tokio::time::sleep(Duration::from_secs(seconds) + Duration::from_millis(1)).await;
         let attempts = std::mem::take(&mut *self.world.attempts.lock().unwrap());
         let line = |(second, host, message, is_taken): (u64, String, Message, bool)| {

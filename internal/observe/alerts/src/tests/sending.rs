@@ -1,4 +1,4 @@
-//! Tests the whole way from the records of a cluster to the targets.
+//! Tests alerting end to end, from the cluster's records to the targets.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Tests when alerts open and end, with lists of problems that the tests make.
+//! Tests when alerts fire and resolve, using synthetic problem lists.
 
 use std::time::Duration;
 
@@ -22,7 +22,7 @@ struct Run {
 }
 
 impl Run {
-    /// These problems last for so many seconds. Returns the messages as `<second> <title>`.
+    /// Reports these problems for `seconds`. Returns the messages as `<second> <title>`.
     fn with(&mut self, seconds: u64, problems: &[Problem]) -> Vec<String> {
         self.findings.problems = problems.to_vec();
         let mut messages = Vec::new();

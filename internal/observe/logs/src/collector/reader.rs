@@ -1,4 +1,4 @@
-//! Stores the lines of one container, for as long as it exists.
+//! Stores the log lines of one container for as long as the container exists.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,16 +17,16 @@ use crate::disk::{Disk, Printed, SeriesName};
 use crate::error::LogError;
 use crate::{Logs, Reading};
 
-/// Lines that come within this time are stored with one write.
+/// Lines that arrive within this time are stored in a single write.
 const LINGER: Duration = Duration::from_millis(10);
 const BATCH_BYTES: usize = 128 << 10;
-/// The pause after a reading that has ended although the container runs. It doubles while readings fail.
+/// The delay after a read ends while the container is still running. It doubles while reads keep failing.
 const FIRST_PAUSE: Duration = Duration::from_secs(1);
 const LONGEST_PAUSE: Duration = Duration::from_secs(30);
-/// A reading that stays open and silent for this long after its container has ended is given up for a new one.
+/// A read that stays open and idle for this long after its container has exited is abandoned and restarted.
 const SILENCE_AT_END: Duration = Duration::from_secs(1);
 
-/// Lines that may be a replay are passed over for this long, in search of the last stored one.
+/// How long to skip possibly replayed lines while searching for the last stored line.
 const LONGEST_REPLAY: Duration = Duration::from_secs(1);
 
 const NOT_IN_ENGINE: &str = "the engine's own log did not have them any more";
@@ -34,37 +34,37 @@ const ROTATED: &str = "the engine has rotated its log while the node was behind"
 const POSITION_LOST: &str = "the node has lost its note of which of them it had stored, as in a power cut";
 const CLOCK_SET_BACK: &str = "the clock was set back, and the engine's own log did not have the last stored line";
 
-/// How one reading has ended.
+/// How a read ended.
 enum Ended {
-    /// With the container, or with the engine.
+    /// The container exited, or Docker stopped.
     Closed,
-    /// It began after the last stored line.
+    /// The read started after the last stored line.
     TooLate,
-    /// It had neither the last stored line nor a later one.
+    /// The read returned neither the last stored line nor a later one.
     NotFound,
-    /// The engine cannot read past a place in its file, as after a power cut.
+    /// Docker cannot read past a corrupt spot in its log file, for example after a power failure.
     Damaged,
-    /// Only a reading that does not follow can tell which lines come next.
+    /// Only a read without follow mode can determine which lines come next.
     InDoubt,
-    /// The engine sends no tail, as after a truncation of its file.
+    /// Docker sends no tail, for example after its log file was truncated.
     NoTail,
 }
 
-/// Why it is not known which lines of the engine's log are stored.
+/// Why it is unknown which lines of the Docker log are stored.
 #[derive(Clone, Copy)]
 enum Doubt {
-    /// The journal has lost its positions. No line after this time was stored before that.
+    /// The journal lost its positions. No line after this time had been stored by then.
     PositionLost { at_ns: u64 },
-    /// The last stored line is gone, and times do not tell which came after it.
+    /// The last stored line is gone, and the timestamps do not show which lines followed it.
     ClockSetBack,
 }
 
 pub(super) struct Reader {
     logs: Logs,
     followed: Arc<Followed>,
-    /// Of the stored lines.
+    /// The position after the stored lines.
     position: Option<Position>,
-    /// The position at which a reading has last stalled.
+    /// The position at which a read last stalled.
     stalled_at: Option<Position>,
 }
 
@@ -73,7 +73,7 @@ impl Reader {
         Reader { logs, followed, position: None, stalled_at: None }
     }
 
-    /// Returns a gap if the container has gone before its log was read to the end.
+    /// Returns a gap if the container was removed before its log was read to the end.
     pub(super) async fn run(mut self) -> Option<Printed> {
         let mut orders = self.followed.orders.subscribe();
         let mut pause = FIRST_PAUSE;
@@ -89,7 +89,7 @@ impl Reader {
             if failure.is_none() {
                 read_through_start = Some(order.container.started_at_ms);
             } else if order.container.is_up || order.is_being_removed {
-                // The reading before may have ended with the engine, and not with the container.
+                // The previous read may have ended because Docker stopped, not because the container exited.
                 read_through_start = None;
             }
             self.followed.progress.send_modify(|progress| {
@@ -97,7 +97,7 @@ impl Reader {
                 progress.failure.clone_from(&failure);
             });
             if failure.is_none() && order.is_being_removed {
-                // Another reading would only meet the removal.
+                // Another read would only race with the removal.
                 drop(orders.wait_for(|new| new.is_gone || !new.is_being_removed).await);
                 continue;
             }
@@ -116,7 +116,7 @@ impl Reader {
         Some(self.printed(vec![LogLine { time_ns: self.now_ns(), stream: LogStream::Lost, text }], None))
     }
 
-    /// Stores all lines that the engine has and sends, until the container ends.
+    /// Stores all existing and new lines from Docker until the container exits.
     async fn read(&mut self) -> Result<(), UserError> {
         let id = self.followed.id();
         let series = self.series();
@@ -124,7 +124,7 @@ impl Reader {
         let (position, lost_at_ns) = self.logs.disk().with(stored).await?;
         self.set_position(position);
         self.logs.disk().with(Disk::check_room).await?;
-        // A time in the future says nothing about the lines of a new container.
+        // A timestamp in the future says nothing about the lines of a new container.
         if position.is_none() && (1..=self.now_ns()).contains(&lost_at_ns) {
             self.pass_over(Doubt::PositionLost { at_ns: lost_at_ns }).await?;
         }
@@ -132,7 +132,7 @@ impl Reader {
             let order = self.followed.orders.borrow();
             order.container.is_up && !order.is_being_removed
         };
-        // A reading that follows would wait for a later line until the clock has caught up.
+        // In follow mode, the read would wait for a later line until the clock has caught up.
         let mut window = Window::at(self.position, is_running && !self.is_ahead_of_clock());
         let mut has_followed = false;
         let mut abandoned = None;
@@ -144,7 +144,7 @@ impl Reader {
                     self.pass_over(Doubt::ClockSetBack).await?;
                     Window::at(self.position, is_running)
                 }
-                // The reading that followed has ended, perhaps with the container.
+                // The read in follow mode ended, possibly because the container exited.
                 Ended::NotFound if has_followed => return Ok(()),
                 Ended::Closed | Ended::NotFound if is_running && !window.follows => Window::at(self.position, true),
                 Ended::Closed | Ended::NotFound => return Ok(()),
@@ -167,11 +167,11 @@ impl Reader {
         self.position.is_some_and(|stored| stored.latest_ns / 1_000_000 > self.logs.parts().clock.now_ms())
     }
 
-    /// Goes on behind the lines that are in doubt, and leaves a gap for them.
+    /// Skips the lines that may or may not be stored, and records a gap for them.
     async fn pass_over(&mut self, doubt: Doubt) -> Result<(), UserError> {
         let (mut since_ns, until_ns, reason) = match doubt {
             Doubt::PositionLost { at_ns } => (at_ns, at_ns, POSITION_LOST),
-            // Lines that are rotated away may have had any time.
+            // Lines that were rotated away may have had any timestamp.
             Doubt::ClockSetBack => (0, u64::MAX, CLOCK_SET_BACK),
         };
         let whole = Reading { follow: false, since_ms: None, tail: None };
@@ -179,7 +179,7 @@ impl Reader {
         let mut passed = None;
         while let Some(line) = lines.try_next().await?.filter(|line| line.time_ns <= until_ns) {
             if line.time_ns == 0 {
-                // The engine cannot read past a torn line, and those behind it may be stored too.
+                // Docker cannot read past a torn line, and the lines after it may also be stored already.
                 passed = Some(behind_time(until_ns.min(self.now_ns())));
                 break;
             }
@@ -194,7 +194,8 @@ impl Reader {
         self.append(Printed { gap_since_ns: since_ns, ..printed }).await
     }
 
-    /// Stores the lines before `until_ns` that an abandoned reading still gives. Returns whether it has reached that time.
+    /// Stores the lines before `until_ns` that an abandoned read still yields. Returns whether the read reached that
+    /// time.
     async fn salvage(&mut self, mut lines: Lines, until_ns: u64) -> Result<bool, UserError> {
         let (mut batch, mut bytes, mut position) = (Vec::new(), 0, self.position);
         let mut last_lines = LastLines::default();
@@ -214,12 +215,13 @@ impl Reader {
         self.store(batch, position).await.map(|()| is_reached)
     }
 
-    /// `abandoned` is the last reading that was in doubt. It stays open until another has found the position, because only it can still
-    /// read a file that a rotation has deleted.
+    /// `abandoned` is the last read that was in doubt. It stays open until another read finds the position, because
+    /// only it can still read a file that a log rotation has deleted.
     async fn read_window(&mut self, window: Window, abandoned: &mut Option<Lines>) -> Result<Ended, UserError> {
         let reading = Reading { follow: window.follows, since_ms: None, tail: window.tail };
         let asked = self.followed.orders.borrow().asked;
-        // If a new reading has found nothing, the last one had not stalled, and would only be suspected again.
+        // If a new read found nothing, the previous one had not stalled, and watching it would only raise the same
+        // false alarm.
         let is_watched = self.stalled_at.is_none() || self.stalled_at != self.position;
         let mut lines = stall::read(&self.logs, self.followed.id(), reading, is_watched);
         let mut resume = Resume::new(self.position, window.tail);
@@ -258,7 +260,7 @@ impl Reader {
                     }
                     let mut reason = NOT_IN_ENGINE;
                     if let Some(earlier) = abandoned.take().filter(|_| lacks_beginning) {
-                        // That reading may have skipped a whole file, so the gap stays.
+                        // That read may have skipped a whole file, so the gap is still recorded.
                         if self.salvage(earlier, line.time_ns).await? {
                             reason = ROTATED;
                         }
@@ -294,7 +296,8 @@ impl Reader {
         ended
     }
 
-    /// Waits for a line. `None` at the end of the reading, or if that hangs although another was `asked` for since.
+    /// Waits for a line. Returns `None` at the end of the read, or if the read hangs although a newer one was requested
+    /// after `generation`.
     async fn next_line(&self, lines: &mut Lines, asked: u64) -> Option<Result<LogLine, Broken>> {
         let mut orders = self.followed.orders.subscribe();
         tokio::select! {
@@ -348,7 +351,8 @@ impl Reader {
     }
 }
 
-/// Passes over lines up to the one at `position`. Returns whether that has come, which shows that they were a replay.
+/// Skips lines up to the one at `position`. Returns whether that line arrived, which proves that the lines were a
+/// replay.
 async fn skip_replay(lines: &mut Lines, position: Option<Position>) -> bool {
     let mut resume = Resume::new(position, None);
     let found = async {

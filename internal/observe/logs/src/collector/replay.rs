@@ -1,38 +1,39 @@
-//! Notices when an engine that follows a log sends lines twice, or may have left some out. Pure.
+//! Detects when Docker duplicates lines in follow mode, or may have skipped some. Pure.
 //!
-//! After a rotation, engine 20.10 often begins its new file twice. The times of one stream never go back otherwise, unless the clock does.
-//! And an engine goes on with its newest file, so it skips those that it has filled while the reading was behind.
+//! After a log rotation, Docker 20.10 often sends the start of the new file twice. Otherwise, the timestamps within one
+//! output stream go backward only if the clock does. Docker also continues with its newest file, so it skips any files
+//! that it filled while the reader was behind.
 
 use jaco_types::{LogLine, LogStream};
 
-/// A line that was too long comes as several, which have one time and may have one text.
+/// An overlong line arrives as several lines that share a timestamp and may have the same text.
 pub(super) const LONG_LINE_BYTES: usize = 16 << 10;
 
-/// No engine fills a file of a megabyte sooner.
+/// Docker never fills a one-megabyte log file faster than this.
 pub(super) const SHORTEST_FILE_NS: u64 = 20_000_000;
 
-/// Whether the reading is behind, and a whole file fits into the time since the line before.
+/// Returns whether the reader is behind, and enough time has passed since the previous line to fill a whole file.
 pub(super) fn may_follow_a_skip(before_ns: u64, line: &LogLine, awaited_since_ms: u64) -> bool {
     let is_behind = line.time_ns / 1_000_000 <= awaited_since_ms;
     is_behind && line.time_ns.saturating_sub(before_ns) >= SHORTEST_FILE_NS
 }
 
-/// What the time of a line says, compared with that of the last one of its stream.
+/// How a line's timestamp compares with that of the previous line in its output stream.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Sign {
     New,
-    /// A replay begins, or the clock was set back.
+    /// A replay is starting, or the clock was set back.
     Earlier,
-    /// It is the last line once more, or the clock is too coarse to tell two equal lines apart.
+    /// The previous line was repeated, or the clock is too coarse to distinguish two identical lines.
     Same,
 }
 
-/// The time and the checksum of the last line of standard output and of standard error.
+/// The timestamp and checksum of the last line of standard output and of standard error.
 #[derive(Default)]
 pub(super) struct LastLines([Option<(u64, u32)>; 2]);
 
 impl LastLines {
-    /// A new line becomes the last one.
+    /// Compares a line with the last one of its output stream, and records it if it is new.
     pub(super) fn compare(&mut self, line: &LogLine) -> Sign {
         let [stdout, stderr] = &mut self.0;
         let last = if line.stream == LogStream::Stderr { stderr } else { stdout };

@@ -1,7 +1,7 @@
-//! Finds the place in a container's log from which on its lines are not stored yet. Pure.
+//! Finds the first line in a container's log that is not stored yet. Pure.
 //!
-//! The engine has no cursor, and its times may repeat or go back. So the log is read from a little before its end, and all lines are passed
-//! over up to the very one that was stored last.
+//! Docker has no cursor, and its timestamps may repeat or go backward. The read therefore starts shortly before the end
+//! of the log, and skips all lines up to the exact one that was stored last.
 
 use crate::block::Position;
 
@@ -10,15 +10,15 @@ use crate::block::Position;
 pub(super) enum Step {
     Skip,
     Take,
-    /// The last stored line is not among those that the engine has sent.
+    /// The last stored line is not among the lines that Docker sent.
     Missed,
 }
 
-/// Follows one reading of a log.
+/// Tracks the search for the resume position during one read.
 pub(super) struct Resume {
-    /// `None` once it is found.
+    /// The position to find. `None` once it is found.
     sought: Option<Position>,
-    /// How many of its last lines the engine was asked for.
+    /// The number of trailing lines requested from Docker.
     tail: Option<u32>,
     seen: u64,
     repeats: u64,
@@ -33,11 +33,11 @@ impl Resume {
         self.sought.is_some()
     }
 
-    /// All lines after a [`Step::Missed`] are taken.
+    /// Decides what to do with a line. All lines after a [`Step::Missed`] are taken.
     pub(super) fn judge(&mut self, time_ns: u64) -> Step {
         let Some(sought) = self.sought else { return Step::Take };
         self.seen += 1;
-        // Otherwise it is a position of `behind_time`. Then a line before it shows that the reading has left none out.
+        // Otherwise the position comes from `behind_time`. An earlier line then proves that the read skipped nothing.
         let is_line = sought.repeats > 0;
         if !is_line && time_ns > sought.time_ns && self.seen > 1 {
             self.sought = None;
@@ -59,12 +59,12 @@ impl Resume {
     }
 }
 
-/// The position after all lines up to a time, although none may have that time.
+/// Returns the position after all lines up to `time_ns`, even if no line has that timestamp.
 pub(super) fn behind_time(time_ns: u64) -> Position {
     Position { time_ns, repeats: 0, latest_ns: time_ns, ..Position::default() }
 }
 
-/// The position after one more line.
+/// Returns the position after one more line.
 pub(super) fn advanced(before: Option<Position>, time_ns: u64) -> Position {
     let before = before.unwrap_or_default();
     let repeats = if before.time_ns == time_ns { before.repeats + 1 } else { 1 };

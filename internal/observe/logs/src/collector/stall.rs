@@ -1,10 +1,12 @@
-//! Notices when a reading that follows has stopped getting the lines that the engine has.
+//! Detects when a read in follow mode stops receiving lines that Docker has.
 //!
-//! If engine 20.10 rotates a log while it sends the first lines, it stays with the old file until the next rotation, and then skips a whole
-//! one. So at each silence the engine is asked for its last line, until the reading was once seen to have it.
+//! If Docker 20.10 rotates a log while sending the first lines, it stays on the old file until the next rotation, and
+//! then skips a whole file. Whenever the read is idle, Docker is therefore queried for its last line, until the read
+//! has once been seen to include that line.
 //!
-//! A reading also stalls, on any engine, when an operator truncates the log's file. So the question is repeated after longer silences from then on.
-//! Until its next rotation the engine then hangs at each request for a tail, and serves only a reading of the whole log.
+//! On any Docker version, a read also stalls when an operator truncates the log file, so the query is repeated after
+//! longer idle periods from then on. After a truncation, and until the next rotation, Docker hangs on every tail
+//! request and serves only reads of the whole log.
 
 use std::time::Duration;
 
@@ -17,17 +19,17 @@ use super::replay::{LONG_LINE_BYTES, SHORTEST_FILE_NS};
 use crate::{Answers, Logs, Reading};
 
 const SILENCE: Duration = Duration::from_nanos(SHORTEST_FILE_NS);
-/// How long the engine may take for a line that it is known to have.
+/// How long Docker may take to send a line that it is known to have.
 const PATIENCE: Duration = Duration::from_secs(1);
-/// The first and the longest silence after which a live reading is checked.
+/// The initial and the maximum idle time after which a live read is checked.
 const MIN_LIVE_SILENCE: Duration = Duration::from_secs(10);
 const MAX_LIVE_SILENCE: Duration = Duration::from_secs(60);
 
-/// Why a reading cannot go on.
+/// Why a read cannot continue.
 pub(super) enum Broken {
     Failed(UserError),
     Stalled,
-    /// The engine has not begun to send a tail.
+    /// Docker has not started sending the tail.
     NoTail,
 }
 
@@ -38,7 +40,7 @@ pub(super) fn read(logs: &Logs, container: String, reading: Reading, is_watched:
     if reading.tail.is_none_or(|tail| tail == 0) {
         return lines;
     }
-    // A tail is asked for only if the log has had lines, so its first one is due at once.
+    // A tail is requested only if the log has had lines, so the first line is due immediately.
     let begun = async move {
         match timeout(MIN_LIVE_SILENCE, StreamExt::into_future(lines)).await {
             Ok((Some(first), rest)) => stream::iter([first]).chain(rest).boxed(),
@@ -67,7 +69,7 @@ fn read_watched(logs: &Logs, container: String, reading: Reading, is_watched: bo
     stream::unfold(watched, async |mut watched| Some((watched.next().await?, watched))).boxed()
 }
 
-/// The last line that the engine has, or its last piece.
+/// Returns the last line in Docker's log, or its last chunk.
 pub(super) async fn engines_last(logs: &Logs, container: &str) -> Result<Option<LogLine>, UserError> {
     let last = logs.parts().engine.read(container, Reading { follow: false, since_ms: None, tail: Some(1) });
     last.try_fold(None, async |_, line| Ok(Some(line))).await
@@ -77,15 +79,16 @@ struct Watched {
     logs: Logs,
     container: String,
     lines: Answers<LogLine>,
-    /// The time of the last line that has come.
+    /// The timestamp of the last received line.
     last_ns: Option<u64>,
-    /// The time of a line that the engine has, and has not sent yet.
+    /// The timestamp of a line that Docker has but has not sent yet.
     owed_ns: Option<u64>,
-    /// The stream of that line, if it may be unfinished. A reading holds a long line back until its end, while the other stream goes on.
+    /// The output stream of that line, if the line may be incomplete. A read withholds a long line until it is
+    /// complete, while the other output stream continues.
     unfinished_on: Option<LogStream>,
-    /// How long the next line is waited for.
+    /// How long to wait for the next line.
     patience: Duration,
-    /// It was seen to have the engine's last line.
+    /// Whether the read was seen to include Docker's last line.
     is_live: bool,
 }
 
@@ -104,7 +107,7 @@ impl Watched {
                 Err(_) => {}
             }
             let Ok(Ok(last)) = timeout(PATIENCE, engines_last(&self.logs, &self.container)).await else {
-                // A busy engine is no reason to give up a reading that has worked, so it is asked once more.
+                // A busy Docker daemon is no reason to abandon a working read, so retry once.
                 if self.is_live && !was_unanswered {
                     (was_unanswered, live_silence) = (true, MIN_LIVE_SILENCE);
                     continue;

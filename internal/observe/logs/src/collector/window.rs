@@ -1,20 +1,22 @@
-//! Chooses the part of the engine's log that a reading asks for. Pure.
+//! Chooses which part of the Docker log a read requests. Pure.
 
 use crate::block::Position;
 
-/// A reading first looks among this many last lines for the one that was stored last. The engine finds them without reading the rest, and
-/// their first tells whether they are enough. So the tail only doubles: the lines before the stored one are read for nothing.
+/// A read first searches this many trailing lines for the last stored line. Docker finds them without reading the rest,
+/// and the first of them shows whether they are enough. The tail then only doubles, because reading lines before the
+/// stored one is wasted work.
 const FIRST_TAIL: u32 = 1000;
 const LONGEST_TAIL: u32 = 5_000_000;
-/// A reading that is further behind does not follow, as it would soon be in doubt and have to begin again.
+/// A read that is further behind does not use follow mode, because it would soon be in doubt and have to restart.
 const LONGEST_FOLLOWED_TAIL: u32 = 16_000;
 
 #[derive(Clone, Copy)]
 pub(super) struct Window {
     pub(super) tail: Option<u32>,
-    /// Whether the lines before it can be had.
+    /// Whether earlier lines are available.
     pub(super) can_widen: bool,
-    /// Otherwise it ends with the lines that are there now. The engine skips and repeats none of those.
+    /// Whether to use follow mode. Otherwise the read ends after the existing lines, none of which Docker skips or
+    /// repeats.
     pub(super) follows: bool,
 }
 
@@ -31,7 +33,7 @@ impl Window {
         Window { tail, can_widen: tail.is_some(), follows }
     }
 
-    /// To begin behind a damaged place.
+    /// Shrinks the window, so that the read starts after a corrupt spot.
     pub(super) fn narrowed(self) -> Window {
         Window { tail: Some(self.tail.map_or(FIRST_TAIL, |tail| tail / 2)), can_widen: false, ..self }
     }

@@ -1,4 +1,4 @@
-//! Turns stored lines into a request of OTLP. Pure.
+//! Converts stored log lines to an OTLP request. Pure.
 
 use std::collections::BTreeMap;
 use std::io::{self, Write};
@@ -16,22 +16,23 @@ use crate::block::Entry;
 use crate::disk::SeriesName;
 use crate::shared_disk::Cursor;
 
-/// About what a record takes beside its text.
+/// The approximate size of a record, excluding its text.
 const RECORD_BYTES: usize = 80;
 
 /// The lines of one request.
 pub(super) struct Batch {
-    /// In gzip, which every server of OTLP must take.
+    /// The request body, compressed with gzip, which every OTLP server must accept.
     pub(super) body: Vec<u8>,
-    /// The cursor after these lines, for their series.
+    /// The cursor after these lines, for their log streams.
     pub(super) next: Cursor,
     pub(super) lines: usize,
-    /// About its size before compression.
+    /// The approximate size before compression.
     pub(super) bytes: usize,
 }
 
 impl Batch {
-    /// Takes the first lines, up to `most_bytes`, and at least one. The series take turns, so that a noisy one does not hold up the others.
+    /// Takes the first lines, up to `max_bytes` but at least one. Each log stream gets an equal share, so that a noisy
+    /// one does not delay the others.
     pub(super) fn of(read: Vec<(SeriesName, Vec<Entry>)>, most_bytes: usize) -> io::Result<Batch> {
         let mut request = ExportLogsServiceRequest::default();
         let mut next = Cursor::new();
@@ -62,8 +63,9 @@ impl Batch {
     }
 }
 
-/// The names are OpenTelemetry's. Loki makes labels of all but `host.name`, and refuses a line that is an hour older than the newest with its
-/// labels. So `container.name` has the node, or a node that returns would lose its lines to the replica's successor.
+/// Uses OpenTelemetry's attribute names. Loki turns all of them except `host.name` into labels, and rejects a line that
+/// is an hour older than the newest line with the same labels. `container.name` therefore includes the node; otherwise
+/// the lines of a returning node would be rejected because the replica's successor has sent newer ones.
 fn of_source(name: &SeriesName, replica: String, host: String, log_records: Vec<LogRecord>) -> ResourceLogs {
     let attributes = attributes([
         ("service.namespace", name.deployment.to_string()),

@@ -1,7 +1,8 @@
-//! Decides what the answer of a server means for a batch. Pure.
+//! Decides what a server's response means for a batch. Pure.
 //!
-//! OTLP repeats a request only after 429, 502, 503 and 504, as other senders have no room for what waits. Here a wrong password or path
-//! must not cost lines either, so only an answer about the lines themselves gives them up.
+//! OTLP retries a request only after 429, 502, 503 and 504, because other senders have no space to queue lines. Here, a
+//! wrong password or path must not lose lines either, so lines are dropped only if the response is about the lines
+//! themselves.
 
 use std::time::Duration;
 
@@ -9,16 +10,16 @@ use jaco_http_client::Reply;
 use opentelemetry_proto::tonic::collector::logs::v1::ExportLogsServiceResponse;
 use prost::Message;
 
-/// The pause after an answer that needs an operator.
+/// The retry delay after a response that requires operator action.
 const PAUSE_FOR_OPERATOR: Duration = Duration::from_secs(60);
 
 pub(super) enum Outcome {
     Taken,
-    /// Some or all of its lines will never be taken. Loki has stored the others, so the batch must not be sent again.
+    /// Some or all of the lines will never be accepted. Loki has stored the others, so the batch must not be resent.
     Refused(String),
-    /// It must be sent in smaller pieces.
+    /// The batch must be split into smaller ones.
     TooLarge,
-    /// It must be sent again, but not before `pause` has passed.
+    /// The batch must be retried, but not before `retry_after` has passed.
     Later {
         reason: String,
         pause: Option<Duration>,

@@ -1,4 +1,4 @@
-//! Posts batches to the server of `log_export`, with the headers and roots from its files.
+//! Posts batches to the `log_export` server, with the headers and CA certificates from the configured files.
 
 use std::path::{Path, PathBuf};
 
@@ -11,22 +11,22 @@ use url::Url;
 const MAX_FILE_BYTES: u64 = 1 << 20;
 const MAX_HEADERS: usize = 32;
 
-/// Where the lines go.
+/// The destination of the log export.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ExportSettings {
-    /// It has no secret.
+    /// The server URL, which contains no secrets.
     pub url: Url,
-    /// Has a line `Name: value` for each header.
+    /// A file with one `Name: value` line per header.
     pub headers_file: Option<PathBuf>,
-    /// Has further roots for TLS, as PEM.
+    /// A PEM file with additional CA certificates for TLS.
     pub ca_file: Option<PathBuf>,
 }
 
 impl ExportSettings {
-    /// Reads the value of `url`. The error does not repeat it.
+    /// Parses the `url` setting. The error never includes the value.
     pub fn parse_url(text: &str) -> Result<Url, String> {
         let url = parse_url(text, ["https", "http"])?;
-        // The configuration is in every debug bundle.
+        // The configuration is included in every debug bundle.
         if login(&url).is_some() || url.query().is_some() {
             return Err(
                 "the URL must have no password and no query; put them into `headers_file` as headers".to_owned()
@@ -41,14 +41,14 @@ impl ExportSettings {
     }
 }
 
-/// The server of [`ExportSettings`].
+/// A client for the server in [`ExportSettings`].
 pub struct LogServer {
     settings: ExportSettings,
     client: Client,
 }
 
 impl LogServer {
-    /// It reads the files for each request, so a new password needs no restart.
+    /// Creates a client. It reads the files for every request, so changing a password requires no restart.
     pub fn new(settings: ExportSettings, proxies: Proxies) -> LogServer {
         LogServer { settings, client: Client::new(proxies) }
     }

@@ -1,6 +1,6 @@
-//! Finds the blocks that have the last lines of each group of a tail, by going back in time. Blocks.
+//! Finds the blocks that contain the last lines of each tail group, by scanning backward in time. Blocking.
 //!
-//! It only counts the lines. The scan then reads these blocks forwards, so a tail of any length takes little memory.
+//! This only counts lines. The scan then reads the blocks forward, so a tail of any length uses little memory.
 
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 use std::io;
@@ -14,15 +14,15 @@ use crate::query::Query;
 #[derive(Default)]
 struct Count {
     all: u64,
-    /// Those that are later than any line that is still unread.
+    /// The lines that are later than any unread line.
     certain: u64,
-    /// The others: for each block, the time of the earliest and their number.
+    /// The other lines: for each block, their earliest timestamp and their count.
     uncertain: BinaryHeap<(u64, u64)>,
 }
 
 pub(super) struct Tail {
     lines: u64,
-    /// By latest time. The second number only tells equal ones apart.
+    /// Keyed by latest timestamp. The second number only breaks ties.
     unread: BTreeMap<(u64, u64), Unread>,
     serial: u64,
     counts: BTreeMap<String, Count>,
@@ -49,7 +49,7 @@ impl Tail {
         }
     }
 
-    /// Whether a group has enough lines that are later than this time. The times of the calls must not rise.
+    /// Returns whether a group has enough lines after `after_ns`. That time must not increase between calls.
     fn is_full(&mut self, group: &str, after_ns: u64) -> bool {
         let Some(count) = self.counts.get_mut(group) else { return self.lines == 0 };
         while let Some(&(_, lines)) = count.uncertain.peek().filter(|(earliest_ns, _)| *earliest_ns > after_ns) {
@@ -59,7 +59,7 @@ impl Tail {
         count.certain >= self.lines
     }
 
-    /// Looks at the latest file or block. Returns whether there was one.
+    /// Processes the latest unread file or block. Returns whether there was one.
     pub(super) fn look_further_back(&mut self, query: &Query) -> io::Result<bool> {
         let Some((_, unread)) = self.unread.pop_last() else { return Ok(false) };
         let service = unread.series.service.as_str();
@@ -104,7 +104,7 @@ impl Tail {
         Ok(true)
     }
 
-    /// The blocks, and how many lines of each group they have too many.
+    /// Returns the chosen blocks, and the number of surplus lines in them for each group.
     pub(super) fn finish(self) -> (Vec<Unread>, BTreeMap<String, u64>) {
         let surplus = self.counts.into_iter().map(|(group, count)| (group, count.all.saturating_sub(self.lines)));
         (self.chosen, surplus.collect())

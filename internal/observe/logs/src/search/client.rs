@@ -1,4 +1,4 @@
-//! Sends lines in the form that a client knows.
+//! Sends log lines in a format that the client supports.
 
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -10,13 +10,13 @@ use crate::shared_disk::Cursor;
 
 pub(super) struct Client {
     pub(super) outbox: Outbox,
-    /// Otherwise it gets one line a message, and no cursor.
+    /// Whether the client supports batches. Otherwise it receives one line per message, and no cursor.
     pub(super) takes_batches: bool,
     pub(super) deployment: String,
 }
 
 impl Client {
-    /// Gaps become warnings, so that no program takes them for the output of a container.
+    /// Sends gaps as warnings, so that scripts do not mistake them for container output.
     pub(super) async fn send(&self, lines: Vec<v1::LogLine>, cursor: Option<Cursor>) {
         let mut batch = Vec::with_capacity(lines.len());
         for line in lines {

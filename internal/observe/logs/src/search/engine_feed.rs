@@ -1,4 +1,4 @@
-//! Reads a container's log from the engine of a node that has no stored logs, and applies the search to it.
+//! Reads a container's log from Docker on a node without stored logs, and filters it with the search.
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use super::Asked;
 use crate::block::{Candidate, Source};
 use crate::{Answers, Reading};
 
-/// The messages are those of a node's search, without cursors. `None` if the replica has no container.
+/// Returns the same messages as a node search, but without cursors, or `None` if the replica has no container.
 pub(super) fn open(
     asked: &Asked,
     view: &View,
@@ -36,7 +36,7 @@ pub(super) fn open(
     let id = replica.id.clone();
     let searched = move |message: v1::LogsResponse| {
         let mut lines = Vec::new();
-        // The engine counts `since` in whole seconds.
+        // Docker rounds `since` to whole seconds.
         if let Some(Event::Line(line)) = message.event
             && reading.since_ms.is_none_or(|since_ms| line.ts_ms >= since_ms)
         {

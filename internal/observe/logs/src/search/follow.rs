@@ -1,4 +1,5 @@
-//! Passes on the new lines of all nodes as they come, and asks a node again from its cursor when its stream has ended.
+//! Forwards new log lines from all nodes as they arrive, and resumes a node's stream from its cursor when the stream
+//! ends.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -15,14 +16,14 @@ use super::client::Client;
 use super::{Asked, engine_feed, has_no_stored_logs};
 use crate::{Answers, Reading, is_down};
 
-/// How often streams are opened: to new nodes and containers, and again after their end.
+/// How often streams are opened to new nodes and containers, and reopened after they end.
 const TICK: Duration = Duration::from_secs(1);
 
 /// Where a stream comes from.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 struct Origin {
     node: NodeId,
-    /// For a node without stored logs.
+    /// The container, on a node without stored logs.
     container: Option<String>,
 }
 
@@ -35,15 +36,15 @@ struct Following {
     open: BTreeSet<Origin>,
     /// The nodes without stored logs.
     by_engine: BTreeSet<NodeId>,
-    /// The time after the latest line of each node. Its engine goes on from there.
+    /// The time just after each node's latest line. Reading from that node's Docker daemon resumes there.
     heard_until_ms: BTreeMap<NodeId, u64>,
-    /// For each of their containers that was read, the time from which on its lines are new.
+    /// For each container that was read from Docker, the time from which its lines are new.
     containers: BTreeMap<String, Option<u64>>,
-    /// The nodes that have failed, and have sent nothing since the client was told.
+    /// The failed nodes that have sent nothing since the client was warned.
     warned_of: BTreeSet<NodeId>,
 }
 
-/// Ends when the deployment is deleted, and its containers are gone.
+/// Returns when the deployment is deleted and its containers are gone.
 pub(super) async fn send_new(asked: Asked, warned_of: BTreeSet<NodeId>, client: &Client) {
     let (streams, open, by_engine, heard_until_ms, containers) = Default::default();
     let mut following = Following { asked, streams, open, by_engine, heard_until_ms, containers, warned_of };
@@ -54,7 +55,7 @@ pub(super) async fn send_new(asked: Asked, warned_of: BTreeSet<NodeId>, client: 
         tokio::select! {
             Some(arrival) = following.streams.next() => following.take(arrival, client).await,
             _ = tick.tick() => {
-                // The last lines have had a tick to arrive.
+                // The last lines have had one interval to arrive.
                 if was_deleted {
                     return;
                 }

@@ -1,4 +1,4 @@
-//! Merges the stored lines of several nodes in the order of their time.
+//! Merges the stored log lines of several nodes in chronological order.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -14,13 +14,14 @@ use crate::Answers;
 use crate::answers::is_gap;
 use crate::query::Query;
 
-/// A node that is at work says so far more often.
+/// A node that is still searching sends messages far more often than this.
 const LONGEST_SILENCE: Duration = Duration::from_secs(30);
 const BATCH_BYTES: usize = 256 << 10;
-/// Of a longer tail the oldest lines are sent without a wait for the end. Each node has cut its own lines to the tail already.
+/// If a tail is larger than this, its oldest lines are sent without waiting for the end. Each node has already trimmed
+/// its own lines to the tail.
 const MOST_HELD_BYTES: usize = 8 << 20;
 
-/// Lines in the order of their time.
+/// A stream of lines in chronological order.
 pub(super) struct Feed {
     host: String,
     answers: Answers<v1::LogsResponse>,
@@ -32,7 +33,7 @@ impl Feed {
         Feed { host: node.hostname.to_string(), answers, lines: VecDeque::new() }
     }
 
-    /// Waits until it has lines or has ended. A failure ends it with a warning.
+    /// Waits until the feed has lines or has ended. A failure ends the feed with a warning.
     async fn fill(&mut self, client: &Client) {
         while self.lines.is_empty() {
             let problem = match timeout(LONGEST_SILENCE, self.answers.next()).await {
@@ -53,7 +54,7 @@ impl Feed {
     }
 }
 
-/// Returns the latest time of a line without a cursor, in milliseconds; 0 if there was none.
+/// Returns the latest timestamp of a line without a cursor, in milliseconds, or 0 if there was none.
 pub(super) async fn send_in_order(feeds: Vec<Feed>, query: &Query, client: &Client) -> u64 {
     let mut by_first_line: BTreeMap<(u64, u64, usize), Feed> = BTreeMap::new();
     let mut unsorted = Vec::from_iter(feeds.into_iter().enumerate());
@@ -90,7 +91,8 @@ pub(super) async fn send_in_order(feeds: Vec<Feed>, query: &Query, client: &Clie
     uncounted_ms
 }
 
-/// Two nodes may have a copy of the same line. `last` is the time, the number and the feed of the line before, and its replica.
+/// Two nodes may have a copy of the same line. `last` holds the previous line's timestamp, sequence number, feed index
+/// and replica.
 fn is_copy_of_last(last: &mut Option<((u64, u64, usize), String)>, key: (u64, u64, usize), line: &v1::LogLine) -> bool {
     let ((ts_ns, number, place), replica) = last.get_or_insert_with(|| ((0, 0, usize::MAX), String::new()));
     let is_copy = (*ts_ns, *number) == (key.0, key.1) && *place != key.2 && *replica == line.replica_id;
@@ -99,7 +101,7 @@ fn is_copy_of_last(last: &mut Option<((u64, u64, usize), String)>, key: (u64, u6
     is_copy
 }
 
-/// The lines that wait to be sent.
+/// The lines waiting to be sent.
 #[derive(Default)]
 struct Held {
     lines: VecDeque<v1::LogLine>,
@@ -135,7 +137,7 @@ impl Held {
         }
     }
 
-    /// A replica that has moved has a tail on each of its nodes.
+    /// A rescheduled replica has a tail on each node that it ran on.
     fn cut_to_tail(&mut self, query: &Query) {
         let Some(tail) = query.tail else { return };
         let (mut counts, mut kept) = (BTreeMap::<String, u32>::new(), VecDeque::new());
@@ -150,7 +152,7 @@ impl Held {
             }
             kept.push_front(line);
         }
-        // What is missing from before a full tail was not asked for.
+        // Lines that are missing before a complete tail were not requested, so drop those gaps.
         let is_full = tail == 0 || counts.values().any(|count| *count == tail);
         while is_full && kept.front().is_some_and(is_gap) {
             kept.pop_front();

@@ -1,4 +1,4 @@
-//! Asks all nodes for their stored lines, and finds out which of them are missing.
+//! Queries all nodes for their stored log lines, and determines which nodes are missing.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,11 +20,11 @@ use crate::{Answers, Reading, is_down};
 #[derive(Default)]
 pub(super) struct Opened {
     pub(super) feeds: Vec<Feed>,
-    /// After all lines of the feeds.
+    /// The cursor after all lines in the feeds.
     pub(super) cursor: Cursor,
-    /// Each with its host.
+    /// The warnings, each with its hostname.
     pub(super) warnings: Vec<(String, String)>,
-    /// The missing nodes that the warnings name.
+    /// The missing nodes that the warnings mention.
     pub(super) warned_of: BTreeSet<NodeId>,
 }
 
@@ -45,7 +45,7 @@ pub(super) async fn open(asked: &Asked) -> Opened {
     let own = asked.logs.parts().node;
     let down = view.list::<Node>().filter(|node| node.id != own && is_down(&view, node.id));
     let mut missing = BTreeMap::from_iter(down.map(|node| (node.id, "it is down".to_owned())));
-    // The nodes must know whose copies to give, so all are asked again when one turns out to be missing.
+    // The nodes must know whose copies to return, so all of them are queried again when one turns out to be missing.
     let answers = loop {
         let mut nodes = Vec::from_iter(view.list::<Node>().filter(|node| !missing.contains_key(&node.id)));
         let request =
@@ -111,7 +111,7 @@ fn read_engine(asked: &Asked, view: &View, node: &Node, error: &UserError, opene
             .push((node.hostname.to_string(), format!("only its present containers are searched: {reason}")));
     }
     let since_ms = asked.request.search.as_ref().and_then(|search| search.from_ms);
-    // The engine would count the lines before the search has chosen among them.
+    // Docker would apply the tail before the search has filtered the lines.
     let tail = if asked.query.looks_at_text() { None } else { asked.query.tail };
     for replica in asked.replicas_on(view, node) {
         let answers = engine_feed::open(asked, view, (node, replica), Reading { follow: false, since_ms, tail });
@@ -119,8 +119,8 @@ fn read_engine(asked: &Asked, view: &View, node: &Node, error: &UserError, opene
     }
 }
 
-/// A node that has been down for long is no news to a reader of the newest lines of other nodes. But while a second node is missing,
-/// the copy of its lines may be on that one.
+/// A long-dead node is of no interest to someone reading the newest lines of other nodes. But while a second node is
+/// missing, that node may hold the copy of the first node's lines.
 fn warn_of_missing(asked: &Asked, view: &View, node: &Node, reason: &str, lacks_other: bool, opened: &mut Opened) {
     let has_copy = opened.origins().any(|origin| origin == node.id);
     let is_of_many = asked.request.replica_id.is_empty();

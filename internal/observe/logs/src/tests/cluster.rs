@@ -1,4 +1,4 @@
-//! Tests copies, searches, following and purges over several nodes.
+//! Tests copies, searches, follow mode and purges across several nodes.
 
 use std::time::Duration;
 
@@ -35,7 +35,7 @@ async fn the_lines_of_a_dead_node_are_there_up_to_its_last_second_and_in_order_w
         ("b: it is down", "any lines that it has are missing"),
         ("c: it does not answer", FROM_COPIES),
     ]);
-    // b has no replica of it now, and a copy of its earlier lines would be on c.
+    // Node b has no replica of this service, but a copy of its earlier lines would be on c.
     rig.search(|request, _| request.service = "db".into()).await.assert_warns(&[
         ("b: it is down", "any lines that it has are missing"),
         ("c: it does not answer", FROM_COPIES),

@@ -1,4 +1,4 @@
-//! Tests that each line of the engine is stored once, or that a gap says so.
+//! Tests that each line in the Docker log is stored exactly once, or reported as a gap.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -261,7 +261,7 @@ async fn a_reading_that_is_behind_finishes_the_file_that_a_rotation_has_deleted(
     settle().await;
     rig.print(&container, numbered(1..1500));
     rig.change(&container, |log| {
-        // The pause makes the reading suspect a skip.
+        // The jump in time makes the reader suspect skipped lines.
         log.lines[500..].iter_mut().for_each(|line| line.time_ns += 30_000_000);
         log.rotated = 1000;
     });
@@ -352,7 +352,7 @@ async fn a_last_reading_that_fails_leaves_a_gap_also_after_one_that_has_ended_we
     let container = rig.run("a", "web-0", 1);
     rig.print(&container, ["stored"]);
     settle().await;
-    // The engine closes the reading, and the container goes on.
+    // Docker closes the read while the container keeps running.
     let set_up =
         |is_up| rig.hosts["a"].engine.0.send_modify(|logs| logs.get_mut(&container).unwrap().container.is_up = is_up);
     set_up(false);
@@ -406,7 +406,8 @@ async fn a_journal_that_a_power_cut_has_emptied_doubles_no_line_and_names_those_
     }
 }
 
-/// A log with a torn line and so many behind it, all stored. Then a power cut empties the journal.
+/// Stores a log with a torn line followed by `lines_behind` lines, and then empties the journal as a power failure
+/// would.
 async fn emptied_journal_of_a_torn_log(lines_behind: usize) -> (Rig, String) {
     let mut rig = Rig::new(&["a"]);
     let container = rig.run("a", "web-0", 1);
@@ -485,7 +486,7 @@ async fn a_line_of_the_other_stream_does_not_cut_off_a_long_one_that_is_unfinish
     let rig = Rig::new(&["a"]);
     let (container, piece) = (rig.run("a", "web-0", 1), "x".repeat(16 << 10));
     rig.print(&container, ["first", &piece]);
-    // A reading that follows holds the piece back.
+    // A read in follow mode withholds the chunk.
     rig.change(&container, |log| log.skipped = 1..2);
     tokio::time::sleep(Duration::from_millis(100)).await;
     rig.print(&container, ["error"]);

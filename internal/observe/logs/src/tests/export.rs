@@ -1,4 +1,4 @@
-//! Tests the export against a server in memory.
+//! Tests the export against an in-memory server.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io::Read;
@@ -23,7 +23,7 @@ const MINUTE: Duration = Duration::from_secs(60);
 
 #[derive(Default)]
 struct Taken {
-    /// The next answers. Without one, the lines are taken.
+    /// The next responses. If there are none, the lines are accepted.
     answers: VecDeque<Result<Reply, String>>,
     is_away: bool,
     most_bytes: Option<usize>,

@@ -1,4 +1,4 @@
-//! Tests the room and the time of the logs, and damage to their files.
+//! Tests the log quota, the retention period, and corrupt log files.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Compares a scan of files with a plain search through the same lines.
+//! Compares a file scan with a naive search through the same lines.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use crate::query::Query;
 use crate::scan::{Scan, Unread};
 use crate::series::Series;
 
-/// The replica, the time, and whether the line has the text.
+/// The replica, the timestamp, and whether the line contains the search text.
 type Line = (u8, u64, bool);
 
 fn scan(writes: &[(Vec<Line>, bool)], request: &v1::NodeLogSearch) -> Vec<u64> {
@@ -48,7 +48,7 @@ fn scan(writes: &[(Vec<Line>, bool)], request: &v1::NodeLogSearch) -> Vec<u64> {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(128))]
 
-    /// The replicas 0 and 1 are present, and 2 and 3 are former ones.
+    /// Replicas 0 and 1 are current, and replicas 2 and 3 are former ones.
     #[test]
     fn a_scan_gives_the_wanted_lines_in_the_order_of_their_time(
         writes in prop::collection::vec((prop::collection::vec((0..4u8, 1..40u64, any::<bool>()), 1..8), any::<bool>()), 0..12),

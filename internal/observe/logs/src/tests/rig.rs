@@ -1,4 +1,4 @@
-//! Builds nodes with engines in memory. The deployment `shop` has the services `web` and `db`.
+//! Builds test nodes with in-memory container engines. The deployment `shop` has the services `web` and `db`.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -28,19 +28,19 @@ pub(super) const QUOTA: u64 = 16 << 20;
 
 pub(super) struct EngineLog {
     pub(super) container: LoggedContainer,
-    /// One with the time 0 is a torn line.
+    /// A line with timestamp 0 is a torn line.
     pub(super) lines: Vec<LogLine>,
-    /// So many of the first are rotated away.
+    /// The number of leading lines that were rotated away.
     pub(super) rotated: usize,
-    /// A reading that follows goes back once by this many lines, when it comes to the end.
+    /// A read in follow mode rewinds once by this many lines when it reaches the end.
     pub(super) replays: Arc<AtomicUsize>,
-    /// A reading that follows passes over these lines, unless it begins among them.
+    /// A read in follow mode skips these lines, unless it starts among them.
     pub(super) skipped: std::ops::Range<usize>,
-    /// How often the file was truncated. A reading that follows gets no line after the next time.
+    /// How many times the file was truncated. A read in follow mode receives no lines after the next truncation.
     pub(super) truncations: usize,
 }
 
-/// It counts the lines that it sends.
+/// An in-memory container engine that counts the lines it sends.
 #[derive(Clone, Default)]
 pub(super) struct MemoryEngine(pub(super) watch::Sender<BTreeMap<String, EngineLog>>, pub(super) Arc<AtomicUsize>);
 
@@ -55,7 +55,7 @@ impl Engine for MemoryEngine {
             return stream::iter([Err(UserError::new(ErrorCode::DockerError, "no such container"))]).boxed();
         };
         let truncations = logs.borrow()[&id].truncations;
-        // The engine looks for a tail behind the end of the file.
+        // Docker looks for the tail beyond the end of the file.
         if truncations > 0 && reading.tail.is_some() {
             return stream::pending().boxed();
         }
@@ -78,10 +78,10 @@ impl Engine for MemoryEngine {
     }
 }
 
-/// How a node answers the others.
+/// How a node responds to other nodes.
 #[derive(Clone)]
 enum Reach {
-    /// It ends its streams when the sender is dropped.
+    /// The node's streams end when the sender is dropped.
     Running(Logs, watch::Receiver<()>),
     Older(Logs),
 }
@@ -212,7 +212,7 @@ impl Rig {
     pub(super) async fn kill(&mut self, host: &str) {
         self.network.0.lock().unwrap().remove(&self.node(host).id);
         self.hosts.get_mut(host).unwrap().daemon.take().unwrap().tasks.shutdown().await;
-        // Time passes only when no thread works on the files any more.
+        // The paused clock advances only once no thread is working on the files.
         sleep(Duration::from_millis(1)).await;
     }
 
@@ -279,7 +279,7 @@ impl Rig {
         self.hosts.iter().find(|(_, host)| host.engine.0.borrow().contains_key(container)).unwrap().0
     }
 
-    /// Each line takes a millisecond of the cluster's clock.
+    /// Each line advances the cluster's clock by a millisecond.
     pub(super) fn print(&self, container: &str, texts: impl IntoIterator<Item = impl Into<String>>) {
         let line = |text: String| {
             self.cluster.clock.advance(Duration::from_millis(1));
@@ -288,7 +288,7 @@ impl Rig {
         self.change(container, |log| log.lines.extend(texts.into_iter().map(Into::into).map(line)));
     }
 
-    /// As the runtime does it.
+    /// Stops and removes a container, as the runtime does.
     pub(super) async fn retire(&self, container: &str) {
         let host = self.host_of(container);
         self.hosts[host].engine.0.send_modify(|logs| logs.get_mut(container).unwrap().container.is_up = false);
@@ -302,7 +302,7 @@ impl Rig {
         self.tell_containers(host);
     }
 
-    /// Asks the first host for all lines of `shop`, unless `change` says otherwise.
+    /// Requests all lines of `shop` from the first host. `change` can modify the request.
     pub(super) async fn open(&self, change: impl FnOnce(&mut v1::LogsRequest, &mut v1::LogSearch)) -> Seen {
         let mut request = v1::LogsRequest { deployment: "shop".into(), since_ms: Some(u64::MAX), ..Default::default() };
         let mut search = v1::LogSearch::default();
@@ -328,17 +328,17 @@ impl Rig {
     }
 }
 
-/// What a client has got.
+/// What a client has received.
 pub(super) struct Seen {
     answers: Answers<v1::LogsResponse>,
     pub(super) lines: Vec<String>,
-    /// Each begins with its host.
+    /// Each warning starts with its hostname.
     pub(super) warnings: Vec<String>,
     pub(super) cursor: v1::LogCursor,
 }
 
 impl Seen {
-    /// Returns whether the stream has ended.
+    /// Returns whether the stream ended.
     pub(super) async fn read_for(&mut self, time: Duration) -> bool {
         let read = async {
             while let Some(answer) = self.answers.next().await {
@@ -355,7 +355,7 @@ impl Seen {
         tokio::time::timeout(time, read).await.is_ok()
     }
 
-    /// There is one warning for each of these beginnings and ends.
+    /// Asserts that there is exactly one warning for each prefix and suffix pair.
     #[track_caller]
     pub(super) fn assert_warns(&self, expected: &[(&str, &str)]) {
         let fits =
@@ -372,7 +372,7 @@ pub(super) fn numbered(numbers: std::ops::Range<usize>) -> Vec<String> {
     numbers.map(|number| format!("line {number}")).collect()
 }
 
-/// Lines of a kilobyte, which compress to about half.
+/// Returns one-kilobyte lines that compress to about half their size.
 pub(super) fn noise(lines: usize) -> Vec<String> {
     let mut state = 0x9e37_79b9_7f4a_7c15_u64;
     let mut word = move || {
@@ -384,7 +384,7 @@ pub(super) fn noise(lines: usize) -> Vec<String> {
     (0..lines).map(|number| format!("{number} {}", String::from_iter((0..64).map(|_| word())))).collect()
 }
 
-/// Lets all tasks do what they can.
+/// Lets all tasks run until they are idle.
 pub(super) async fn settle() {
     sleep(Duration::from_secs(2)).await;
 }

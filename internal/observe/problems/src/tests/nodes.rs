@@ -1,4 +1,4 @@
-//! Tests the problems of nodes, certificates and backups, and what a reader may select.
+//! Tests node, certificate and backup problems, and which problems a caller can select.
 
 use jaco_state::Store;
 use jaco_testkit::backup_settings;

@@ -1,4 +1,4 @@
-//! Builds a cluster in which all is well: `shop/web` runs on `a` and `b`, and `shop/db` on `c`.
+//! Builds a healthy cluster: `shop/web` runs on `a` and `b`, and `shop/db` on `c`.
 
 use jaco_state::{Clock, Store, Transaction};
 use jaco_testkit::{
@@ -83,7 +83,8 @@ impl Scene {
         find(&self.cluster.store.view(), &self.facts, Selection::default())
     }
 
-    /// The id of each problem: with `!` if it is critical, in brackets if it is expected, and with its cause after `<`.
+    /// Lists each problem's ID: prefixed with `!` if it is critical, in parentheses if it is expected, and followed by
+    /// `<` and its root cause.
     pub(super) fn summary(&self) -> String {
         summary(&self.all())
     }

@@ -1,4 +1,4 @@
-//! Tests the problems of replicas, rollouts, jobs and data.
+//! Tests replica, rollout, job and data problems.
 
 use jaco_state::Store;
 use jaco_types::ReplicaState::{Degraded, Failed, Pending, Pulling, Running};

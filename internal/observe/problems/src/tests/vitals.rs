@@ -1,4 +1,4 @@
-//! Tests the problems that come from the vitals of nodes, and how those are collected.
+//! Tests the problems that are derived from node health data, and how that data is collected.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
@@ -13,7 +13,7 @@ use crate::{DiskWatch, Lookout, RecentAnswers, Selection, Sources};
 
 const GIB: u64 = 1 << 30;
 
-/// Two nodes answer 100 requests every 10 s, and `a` fails this many of its own.
+/// Two nodes each serve 100 requests every 10 s, and `a` fails `errors` of its requests.
 fn serve(scene: &mut Scene, answers: &mut [RecentAnswers; 2], seconds: u64, errors: u64) {
     for _ in 0..seconds / 10 {
         scene.pass(10_000);
