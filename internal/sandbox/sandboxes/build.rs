@@ -1,6 +1,7 @@
-//! Compiles the agent as a static program, which the daemon carries inside itself (docs/adr/0035).
+//! Compiles the agent as a statically linked binary, which is embedded in the daemon (docs/adr/0035).
 //!
-//! Cargo cannot link one program of a workspace statically and the others not. The agent has no dependencies, so rustc alone builds it.
+//! Cargo cannot link only one binary of a workspace statically. The agent has no dependencies, so rustc can build it
+//! directly.
 
 use std::error::Error;
 use std::process::Command;

@@ -1,4 +1,4 @@
-//! Reads, moves and lists files. All paths are those of the container, so none can lead out of it.
+//! Reads, moves and lists files. All paths resolve inside the container, so none can escape it.
 
 use std::fs::{self, File};
 use std::io::{self, Read};
@@ -8,9 +8,9 @@ use std::path::{Component, Path, PathBuf};
 use crate::messages::{Entry, Failure, Reply};
 use crate::{system, wire};
 
-/// The image's files for a new home.
+/// The image's initial files for a new home directory.
 const SKELETON: &str = "/etc/skel";
-/// Metadata is kept in the extended attributes with this prefix, where E2B's programs expect it.
+/// Metadata is stored in extended attributes with this prefix, where E2B's tools expect it.
 pub(crate) const METADATA: &str = "user.e2b.";
 
 #[derive(Clone)]
@@ -35,7 +35,7 @@ impl Files {
         copied.map_err(|error| io::Error::other(format!("{SKELETON} cannot be copied into the home: {error}")))
     }
 
-    /// The absolute path, without `.` and `..`.
+    /// Returns the absolute path, without `.` and `..` components.
     pub(crate) fn resolve(&self, path: &str) -> PathBuf {
         let path = if path == "~" { "" } else { path.strip_prefix("~/").unwrap_or(path) };
         let mut resolved = PathBuf::new();
@@ -85,7 +85,7 @@ impl Files {
         fs::symlink_metadata(&from).map_err(at(&from))?;
         make_parents(&to)?;
         match fs::rename(&from, &to) {
-            // The home and /tmp are two file systems.
+            // The home directory and /tmp are separate file systems.
             Err(error) if error.kind() == io::ErrorKind::CrossesDevices => {
                 copy(&from, &to).map_err(at(&to))?;
                 remove(&from)?;
@@ -102,7 +102,7 @@ impl Files {
         remove(&self.resolve(path))
     }
 
-    /// Sends the entries by name, each directory before its content. Links are not followed.
+    /// Sends the entries sorted by name, each directory before its contents. Does not follow symlinks.
     pub(crate) fn list(
         &self,
         directory: &Path,
@@ -112,7 +112,7 @@ impl Files {
         let mut children = Vec::from_iter(fs::read_dir(directory).map_err(at(directory))?.flatten());
         children.sort_by_key(fs::DirEntry::file_name);
         for child in children {
-            // It may have gone meanwhile, or be closed to this user.
+            // The entry may have been removed in the meantime, or be inaccessible to this user.
             let Ok(entry) = self.entry(&child.path()) else { continue };
             send(Reply::Entry(entry))?;
             if depth > 1 && child.file_type().is_ok_and(|kind| kind.is_dir()) {
@@ -138,7 +138,7 @@ impl Files {
     }
 }
 
-/// A pipe would block, and a device might never end.
+/// Opens only regular files: a pipe would block, and a device might never reach EOF.
 pub(crate) fn open_regular(options: &mut fs::OpenOptions, path: &Path) -> Result<File, Failure> {
     if fs::metadata(path).is_ok_and(|found| !found.is_file()) {
         return Err(Failure::Invalid(format!("{} is no regular file", path.display())));
@@ -173,7 +173,7 @@ fn copy_below(from: &Path, to: &Path) -> io::Result<()> {
     fs::read_dir(from)?.try_for_each(|child| child.and_then(|child| copy(&child.path(), &to.join(child.file_name()))))
 }
 
-/// The name of a user or a group.
+/// Looks up the name of a user or group.
 fn name_in(file: &str, id: u32) -> String {
     let text = fs::read_to_string(file).unwrap_or_default();
     let id = id.to_string();

@@ -1,9 +1,10 @@
-//! Runs processes and works on files inside a sandbox, for the daemon.
+//! Runs processes and file operations inside a sandbox on behalf of the daemon.
 //!
-//! The agent is process 1 of the container. It has the same user and rights as the programs that it starts, and no key of the cluster.
-//! So it guards nothing: the container does. The daemon checks every caller, and takes the agent's answers as a stranger's.
+//! The agent is PID 1 in the container. It has the same user and privileges as the processes that it starts, and holds
+//! no cluster keys. It is therefore not a security boundary: the container is. The daemon authorizes every caller, and
+//! treats the agent's replies as untrusted.
 //!
-//! A connection carries one [`Request`] after the other, each with its [`Reply`]s. Each connection has a thread.
+//! A connection carries one [`Request`] at a time, each followed by its [`Reply`]s. Each connection has its own thread.
 
 mod files;
 mod main_process;
@@ -21,5 +22,5 @@ pub use messages::*;
 pub use server::serve;
 pub use uploads::DRAFT;
 
-/// The TCP port on which the agent listens. E2B's clients expect it there.
+/// The TCP port on which the agent listens. E2B clients expect this port.
 pub const PORT: u16 = 49983;

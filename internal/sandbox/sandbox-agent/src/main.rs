@@ -1,4 +1,4 @@
-//! Runs as process 1 of a sandbox. Usage: `jaco-agent ADDRESS GREETING [COMMAND…]`.
+//! Runs as PID 1 in a sandbox. Usage: `jaco-agent ADDRESS GREETING [COMMAND…]`.
 
 use std::io::Write;
 use std::process::ExitCode;

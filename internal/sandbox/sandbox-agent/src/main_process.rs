@@ -1,4 +1,4 @@
-//! Starts the `command` of the template, and passes what it prints to the container's log.
+//! Starts the template's `command`, and forwards its output to the container log.
 
 use std::io::{self, Read, Write};
 use std::process::Stdio;
@@ -8,11 +8,12 @@ use std::time::{Duration, Instant};
 use crate::messages::Start;
 use crate::processes::Processes;
 
-/// The engine and the daemon store the log, outside the sandbox's limits. So a process that prints more has to wait.
+/// Docker and the daemon store the log outside the sandbox's resource limits, so a process that prints faster is
+/// throttled.
 const BYTES_PER_SECOND: f64 = 16.0 * 1024.0;
-/// After a pause, the bytes of this time pass at once.
+/// After an idle period, this much time's worth of output may pass in one burst.
 const BURST: Duration = Duration::from_secs(16);
-/// A line costs them as much as this many bytes.
+/// Each line costs Docker and the daemon as much as this many bytes.
 const LINE_BYTES: usize = 64;
 
 /// Does nothing for an empty command.

@@ -1,87 +1,90 @@
 //! Defines the messages between the daemon and the agent.
 //!
-//! A sandbox keeps its agent while the daemon is upgraded. So a released message never changes; a new one gets a new number.
+//! A sandbox keeps its agent across daemon upgrades, so a released message must never change. A new message gets a new
+//! number.
 
 use std::collections::BTreeMap;
 use std::io;
 
 use crate::wire::{Wire, wire_enum, wire_struct};
 
-/// Names with their values.
+/// Environment variables, or other name-value pairs.
 pub type Variables = BTreeMap<String, String>;
 
 wire_enum! {
-    /// What the daemon asks for. The reply is `Done` unless another is named; any may be `Failed`. Relative paths begin at the home.
+    /// A request from the daemon. The reply is `Done` unless stated otherwise, and any request may get `Failed`.
+    /// Relative paths are resolved against the home directory.
     Request {
-        /// Gives every later process the owner's variables.
+        /// Sets the owner's environment variables for all later processes.
         1 Adopt(variables: Variables),
-        /// Replies: `Started`, any number of `Output`, `Ended`. The connection then ends.
+        /// Starts a process. Replies: `Started`, any number of `Output`, `Ended`. The connection then closes.
         2 Start(start: Start),
-        /// Follows a running process from now on. Replies as for `Start`.
+        /// Attaches to a running process, receiving only its future output. Replies as for `Start`.
         3 Attach(process: Selector),
-        /// Replies: a `Process` for each, `Done`.
+        /// Lists the running processes. Replies: one `Process` for each, `Done`.
         4 ListProcesses,
-        /// Writes to the input or the terminal of a process.
+        /// Writes to the standard input or terminal of a process.
         5 Input(process: Selector, bytes: Vec<u8>),
-        /// Ends the input of a process.
+        /// Closes the standard input of a process.
         6 CloseInput(process: Selector),
-        /// Gives the terminal of a process another size.
+        /// Resizes the terminal of a process.
         7 Resize(process: Selector, size: TerminalSize),
-        /// Sends the signal with this number to a process and its group.
+        /// Sends the signal with this number to a process and its process group.
         8 Signal(process: Selector, signal: i32),
         /// Reply: `Entry`.
         9 Stat(path: String),
-        /// Makes a directory with its parents. Reply: `Entry`.
+        /// Creates a directory and its parents. Reply: `Entry`.
         10 MakeDirectory(path: String),
         /// Moves the first path to the second. Reply: `Entry`.
         11 Move(from: String, to: String),
-        /// Removes a path with all below it, if it exists.
+        /// Removes a path recursively, if it exists.
         12 Remove(path: String),
         /// Replies: an `Entry` for each path down to this depth, `Done`.
         13 ListDirectory(path: String, depth: u32),
         /// Replies: `Entry`, any number of `Data`, `Done`.
         14 Read(path: String),
-        /// Opens a file and sets its metadata. After the reply `Done` follow any number of `Data`, and `End`.
+        /// Opens a file for writing and sets its metadata. After the reply `Done`, the daemon sends any number of
+        /// `Data`, then `End`.
         15 Write(path: String, metadata: Variables),
-        /// A piece of the file. It has no reply.
+        /// A chunk of the file. Has no reply.
         16 Data(bytes: Vec<u8>),
-        /// The file is whole. Reply: `Entry`.
+        /// The file is complete. Reply: `Entry`.
         17 End,
         /// Reply: `Watching`.
         18 Watch(watch: Watch),
         /// Waits at most this many milliseconds for changes. Replies: a `Changed` for each, `Done`.
         19 Changes(watch: u32, wait_ms: u32),
-        /// Ends a watch.
+        /// Removes a watch.
         20 Unwatch(watch: u32),
-        /// After the reply, the connection carries the bytes of one to this TCP port of the sandbox.
+        /// After the reply, the connection becomes a tunnel to this TCP port in the sandbox.
         21 Connect(port: u16),
-        /// Moves all that is in the first directory into the second, and merges directories that both have.
+        /// Moves the contents of the first directory into the second, merging subdirectories that exist in both.
         22 Merge(from: String, into: String),
     }
 }
 
 wire_enum! {
-    /// What the agent answers.
+    /// A reply from the agent.
     Reply {
         /// Success, or the end of a list.
         1 Done,
-        /// The last reply to a request that has failed.
+        /// The last reply to a failed request.
         2 Failed(failure: Failure),
-        /// The id of the process.
+        /// The PID of the started process.
         3 Started(pid: u32),
-        /// What it has printed.
+        /// Output from the process.
         4 Output(stream: Stream, bytes: Vec<u8>),
-        /// Its end.
+        /// The process exited.
         5 Ended(exit: Exit),
-        /// A running process: its id, and how it was started.
+        /// A running process: its PID, and how it was started.
         6 Process(pid: u32, start: Start),
-        /// A path.
+        /// Information about a path.
         7 Entry(entry: Entry),
-        /// A piece of a file.
+        /// A chunk of a file.
         8 Data(bytes: Vec<u8>),
-        /// The number of a new watch.
+        /// The ID of a new watch.
         9 Watching(watch: u32),
-        /// A change of the path with this name below a watched directory.
+        /// A change to the named path under a watched directory.
         10 Changed(change: Change, name: String, entry: Option<Entry>),
     }
 }
@@ -89,21 +92,21 @@ wire_enum! {
 wire_struct! {
     /// A process to start.
     Start {
-        /// The program and its arguments.
+        /// The executable and its arguments.
         command: Vec<String>,
-        /// Beside those of the sandbox.
+        /// Environment variables, in addition to those of the sandbox.
         variables: Variables,
-        /// Empty: the home.
+        /// The working directory. Empty means the home directory.
         directory: String,
-        /// A name by which requests may select it.
+        /// A name by which requests can select the process.
         tag: Option<String>,
-        /// Present: it gets a terminal.
+        /// If set, the process gets a terminal of this size.
         terminal: Option<TerminalSize>,
-        /// Without a terminal: whether it takes input.
+        /// Whether standard input is open. Applies only without a terminal.
         has_input: bool,
-        /// After this time the process is killed. Its children go on, as with E2B.
+        /// The timeout after which the process is killed. Its children keep running, as on E2B.
         time_limit_ms: Option<u64>,
-        /// Whether its group gets SIGHUP when the connection ends before it does.
+        /// Whether the process group gets SIGHUP if the connection closes before the process exits.
         hangs_up: bool,
     }
 }
@@ -112,19 +115,19 @@ wire_struct! {
     /// The size of a terminal, in characters.
     #[derive(Copy)]
     TerminalSize {
-        /// Its width.
+        /// The width.
         columns: u16,
-        /// Its height.
+        /// The height.
         rows: u16,
     }
 }
 
 wire_enum! {
-    /// Names a running process.
+    /// Selects a running process.
     Selector {
-        /// By its id.
+        /// By PID.
         1 Pid(pid: u32),
-        /// By its tag.
+        /// By tag.
         2 Tag(tag: String),
     }
 }
@@ -143,45 +146,45 @@ wire_enum! {
 }
 
 wire_enum! {
-    /// How a process has ended.
+    /// How a process exited.
     #[derive(Copy)]
     Exit {
         /// With this exit code.
         1 Code(code: i32),
-        /// By this signal.
+        /// Killed by this signal.
         2 Signal(signal: i32),
     }
 }
 
 wire_struct! {
-    /// A path of the sandbox. Of a link it describes the target, if that exists.
+    /// Information about a path in the sandbox. For a symlink, it describes the target if that exists.
     Entry {
-        /// Absolute.
+        /// The absolute path.
         path: String,
-        /// In bytes.
+        /// The size in bytes.
         size: u64,
-        /// Its type and permissions, as `stat` gives them.
+        /// The file type and permissions, as returned by `stat`.
         mode: u32,
-        /// A name, or else a number.
+        /// The owner's name, or else the numeric ID.
         owner: String,
-        /// The same.
+        /// The group's name, or else the numeric ID.
         group: String,
-        /// Milliseconds since the Unix epoch.
+        /// The modification time, in milliseconds since the Unix epoch.
         modified_ms: u64,
-        /// Of a link.
+        /// The target, if the path is a symlink.
         target: Option<String>,
-        /// What its writer has stored with it.
+        /// The metadata that was stored when the file was written.
         metadata: Variables,
     }
 }
 
 impl Entry {
-    /// Whether it is a directory, or a link to one.
+    /// Returns whether this is a directory, or a symlink to one.
     pub fn is_directory(&self) -> bool {
         self.mode & 0o170_000 == 0o040_000
     }
 
-    /// Whether it is a link whose target does not exist.
+    /// Returns whether this is a symlink whose target does not exist.
     pub fn is_broken_link(&self) -> bool {
         self.mode & 0o170_000 == 0o120_000
     }
@@ -190,56 +193,56 @@ impl Entry {
 wire_struct! {
     /// A directory to watch.
     Watch {
-        /// Its path.
+        /// The path of the directory.
         path: String,
-        /// Whether the directories below it are watched too.
+        /// Whether subdirectories are watched too.
         is_recursive: bool,
-        /// Whether each change has its [`Entry`].
+        /// Whether each change includes its [`Entry`].
         has_entries: bool,
-        /// Whether the watch ends with the connection.
+        /// Whether the watch is removed when the connection closes.
         is_tied: bool,
     }
 }
 
 wire_enum! {
-    /// What has happened to a path.
+    /// What happened to a path.
     #[derive(Copy)]
     Change {
-        /// It was made, or moved here.
+        /// It was created or moved here.
         1 Created,
-        /// Its content has changed.
+        /// Its content changed.
         2 Written,
         /// It was removed.
         3 Removed,
         /// It was moved away.
         4 Renamed,
-        /// Its permissions or other attributes have changed.
+        /// Its permissions or other attributes changed.
         5 Attributes,
     }
 }
 
 wire_enum! {
-    /// Why a request has failed, with a text for users.
+    /// Why a request failed, with a message for users.
     Failure {
-        /// The path, process or watch does not exist, or nothing listens on the port.
+        /// The path, process or watch does not exist, or nothing is listening on the port.
         1 Missing(text: String),
-        /// The path exists already.
+        /// The path already exists.
         2 Exists(text: String),
-        /// The path is read-only, or another user's.
+        /// The path is read-only, or belongs to another user.
         3 Denied(text: String),
-        /// The request cannot be carried out as it is.
+        /// The request is invalid.
         4 Invalid(text: String),
         /// The file system is full.
         5 Full(text: String),
-        /// The sandbox has used up its processes, its memory or its connections.
+        /// The sandbox has reached its process, memory or connection limit.
         6 Busy(text: String),
-        /// Anything else.
+        /// Any other failure.
         7 Other(text: String),
     }
 }
 
 impl Failure {
-    /// The failure of something that was done with `subject`.
+    /// Converts an I/O error from an operation on `subject`.
     pub fn of(subject: impl std::fmt::Display, error: &io::Error) -> Failure {
         use io::ErrorKind::*;
         let text = format!("{subject}: {error}");
@@ -256,7 +259,7 @@ impl Failure {
         }
     }
 
-    /// The text for users.
+    /// Returns the message for users.
     pub fn text(&self) -> &str {
         let (Failure::Missing(text)
         | Failure::Exists(text)
@@ -268,7 +271,7 @@ impl Failure {
         text
     }
 
-    /// The same, to be changed.
+    /// Returns a mutable reference to the message.
     pub fn text_mut(&mut self) -> &mut String {
         let (Failure::Missing(text)
         | Failure::Exists(text)

@@ -1,4 +1,4 @@
-//! Runs a command, and passes its output to those who follow it.
+//! Runs a command and forwards its output to the attached clients.
 
 use std::fs::File;
 use std::io::{self, PipeReader, Read};
@@ -12,15 +12,15 @@ use crate::messages::{Failure, Selector, Start, Stream};
 use crate::processes::{Process, Processes};
 use crate::{system, wire};
 
-/// A child that goes on in the background keeps the output open. Then the command counts as ended after this silence, or after this
-/// many further reads, which take more than a pipe or a terminal holds.
+/// A background child keeps the output open. The command then counts as finished after this idle time, or after this
+/// many more reads, which drain more than a pipe or a terminal can buffer.
 const LAST_OUTPUT_WAIT: Duration = Duration::from_millis(50);
 const LAST_READS: usize = 64;
 
-/// The agent's ends of a command's output; `None` for one that has ended.
+/// The agent's ends of a command's output streams. `None` for a stream that has closed.
 struct Outputs([Option<(Stream, Arc<File>)>; 2]);
 
-/// Returns when the command and its output have ended.
+/// Returns when the command has exited and its output has closed.
 pub(crate) fn run(processes: &Processes, start: Start, starter: &Arc<TcpStream>) -> Result<(), Failure> {
     let (streams, input, mut outputs) = open_streams(&start).map_err(|error| Failure::of("its streams", &error))?;
     let (process, ended) = processes.spawn(start, streams, input)?;
@@ -32,12 +32,12 @@ pub(crate) fn run(processes: &Processes, start: Start, starter: &Arc<TcpStream>)
         }
     }
     process.finish();
-    // A child in the background would get SIGPIPE if nothing read its output.
+    // A background child would get SIGPIPE if nothing read its output.
     while outputs.pass_on(&process, None) {}
     Ok(())
 }
 
-/// The standard streams of the command, and the agent's ends of its input and output.
+/// Returns the command's standard streams, and the agent's ends of its input and output.
 fn open_streams(start: &Start) -> io::Result<([Stdio; 3], Option<Arc<File>>, Outputs)> {
     if let Some(size) = start.terminal {
         let (own, other) = system::open_terminal(size)?;
@@ -53,7 +53,7 @@ fn open_streams(start: &Start) -> io::Result<([Stdio; 3], Option<Arc<File>>, Out
 }
 
 impl Outputs {
-    /// Passes output on until the process ends.
+    /// Forwards output until the process exits.
     fn follow(&mut self, processes: &Processes, process: &Process, ended: &PipeReader, starter: &TcpStream) {
         let time_limit = process.start.time_limit_ms.map(Duration::from_millis);
         let mut deadline = time_limit.and_then(|limit| Instant::now().checked_add(limit));
@@ -77,7 +77,7 @@ impl Outputs {
         }
     }
 
-    /// Waits for output, and passes it on. False if all has ended, or nothing came in time.
+    /// Waits for output and forwards it. Returns false if all streams have closed, or nothing arrived in time.
     fn pass_on(&mut self, process: &Process, limit: Option<Duration>) -> bool {
         if self.0.iter().all(Option::is_none) {
             return false;
@@ -97,7 +97,7 @@ impl Outputs {
             let Some((stream, file)) = output else { continue };
             match (&**file).read(&mut piece) {
                 Ok(count @ 1..) => process.publish(*stream, piece.get(..count).unwrap_or_default()),
-                // A terminal ends with an error.
+                // A terminal reports EOF as an error.
                 Ok(0) | Err(_) => *output = None,
             }
         }

@@ -1,4 +1,5 @@
-//! Connects the daemon with a port of the sandbox. So a program that listens only on loopback has a URL too.
+//! Relays connections from the daemon to a port in the sandbox, so that even a server that listens only on loopback has
+//! a URL.
 
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, Shutdown, SocketAddr, TcpStream};
@@ -8,7 +9,8 @@ use std::thread::{self, Builder};
 use crate::messages::{Failure, Reply};
 use crate::wire;
 
-/// Anybody can visit a URL. Visitors must leave the owner connections, and the sandbox processes: each takes two threads.
+/// Anyone can open a URL, so this limit reserves connections for the owner and processes for the sandbox. Each
+/// connection uses two threads.
 const MOST_CONNECTIONS: usize = 64;
 
 #[derive(Default)]
@@ -17,7 +19,7 @@ pub(crate) struct Ports {
 }
 
 impl Ports {
-    /// Returns when both directions have ended.
+    /// Returns when both directions have closed.
     pub(crate) fn relay(&self, daemon: &TcpStream, port: u16) -> Result<(), Failure> {
         let relayed = if self.open.fetch_add(1, Ordering::Relaxed) < MOST_CONNECTIONS {
             relay(daemon, port)
@@ -37,7 +39,7 @@ fn relay(daemon: &TcpStream, port: u16) -> Result<(), Failure> {
     thread::scope(|scope| {
         let towards_program = Builder::new().spawn_scoped(scope, || {
             drop(io::copy(&mut &*daemon, &mut &program));
-            // The daemon never ends only its own direction, so the other has no reader any more.
+            // The daemon never half-closes a connection, so the other direction no longer has a reader.
             drop(program.shutdown(Shutdown::Both));
         });
         towards_program.map_err(|error| Failure::of("no thread for the connection", &error))?;

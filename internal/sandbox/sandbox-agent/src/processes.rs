@@ -1,7 +1,8 @@
-//! Starts processes, keeps the table of those that run, and reaps every child, as process 1 must.
+//! Starts processes, tracks the running ones, and reaps all children, as PID 1 must.
 //!
-//! Invariant: children are started, signalled and reaped only with the table locked. So no signal reaches a process that has got the id
-//! of one that has ended, and the reaper cannot take a child for which the standard library waits after a failed start.
+//! Invariant: children are started, signaled and reaped only while the table is locked. A signal therefore never
+//! reaches a process that has reused a PID, and the reaper cannot steal a child that the standard library waits for
+//! after a failed start.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -18,9 +19,9 @@ use crate::files::Files;
 use crate::messages::{Exit, Failure, Reply, Selector, Start, Stream, TerminalSize, Variables};
 use crate::{system, wire};
 
-/// Connections that follow one process.
+/// The maximum number of connections attached to one process.
 const MAX_FOLLOWERS: usize = 16;
-/// How long the answer to SIGKILL waits for the end of the process.
+/// How long the reply to SIGKILL waits for the process to exit.
 const KILL_WAIT: Duration = Duration::from_secs(2);
 
 pub(crate) struct Processes {
@@ -31,7 +32,7 @@ pub(crate) struct Processes {
 
 #[derive(Default)]
 struct Table {
-    /// Each with a pipe that ends when the process does.
+    /// The running processes, each with a pipe that closes when the process exits.
     running: BTreeMap<u32, (Arc<Process>, PipeWriter)>,
     owners_variables: Variables,
     starts: u64,
@@ -40,9 +41,9 @@ struct Table {
 pub(crate) struct Process {
     pub(crate) pid: u32,
     pub(crate) start: Start,
-    /// Its standard input, or its terminal.
+    /// The process's standard input or terminal.
     input: Mutex<Option<Arc<File>>>,
-    /// `None` after its last output.
+    /// The attached connections. `None` after the last output.
     followers: Mutex<Option<Vec<Arc<TcpStream>>>>,
     exit: OnceLock<Exit>,
 }
@@ -87,7 +88,7 @@ impl Processes {
         Ok(())
     }
 
-    /// Starts a process with these standard streams. The returned pipe ends when the process does.
+    /// Starts a process with these standard streams. The returned pipe closes when the process exits.
     pub(crate) fn spawn(
         &self,
         start: Start,
@@ -109,7 +110,7 @@ impl Processes {
         system::set_apart(&mut command, start.terminal.is_some());
         let pid = match command.spawn() {
             Ok(child) => child.id(),
-            // `Missing` would say that the sandbox lacks the process that a caller has named.
+            // `Missing` would mean that the process that the caller selected does not exist.
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 return Err(Failure::Invalid(format!("the image has no program {program}")));
             }
@@ -132,7 +133,7 @@ impl Processes {
         locked(&self.table).find(selector)
     }
 
-    /// After SIGKILL it waits for the end, so that the caller's next request does not find the process.
+    /// After SIGKILL, waits for the process to exit, so that the caller's next request does not find it.
     pub(crate) fn signal(&self, selector: &Selector, signal: i32) -> Result<(), Failure> {
         let table = locked(&self.table);
         let process = table.find(selector)?;
@@ -169,7 +170,7 @@ impl Process {
     pub(crate) fn attach(&self, connection: &Arc<TcpStream>) -> Result<(), Failure> {
         let mut followers = locked(&self.followers);
         let followers = followers.as_mut().ok_or_else(|| Failure::Missing("the command has ended".to_owned()))?;
-        // The daemon sends nothing more on such a connection, so a readable one has ended.
+        // The daemon sends nothing more on such a connection, so a readable one has been closed.
         followers.retain(|follower| system::readable([Some(follower.as_fd())], Some(Duration::ZERO)) == [false]);
         if followers.len() >= MAX_FOLLOWERS {
             return Err(Failure::Busy(format!("{MAX_FOLLOWERS} clients follow this command already")));
@@ -179,7 +180,8 @@ impl Process {
         Ok(())
     }
 
-    /// Waits for a follower that does not read, and so holds the process back. Without a follower the output is dropped.
+    /// Blocks on a follower that is not reading, which applies backpressure to the process. Without followers, the
+    /// output is discarded.
     pub(crate) fn publish(&self, stream: Stream, bytes: &[u8]) {
         let followers = locked(&self.followers).clone().unwrap_or_default();
         for follower in followers {
@@ -189,7 +191,7 @@ impl Process {
         }
     }
 
-    /// Waits for the end of the process, and tells its followers.
+    /// Waits for the process to exit, and notifies its followers.
     pub(crate) fn finish(&self) {
         let exit = *self.exit.wait();
         let followers = locked(&self.followers).take();

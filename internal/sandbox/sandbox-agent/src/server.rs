@@ -1,4 +1,4 @@
-//! Accepts the daemon's connections, and hands each request to the module of its subject.
+//! Accepts the daemon's connections, and dispatches each request to the responsible module.
 
 use std::convert::Infallible;
 use std::io;
@@ -15,7 +15,7 @@ use crate::processes::Processes;
 use crate::watches::Watches;
 use crate::{main_process, output, system, uploads, wire};
 
-/// The pause after the system has refused a connection, for lack of descriptors or memory.
+/// The delay after `accept` fails for lack of file descriptors or memory.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 struct Agent {
@@ -25,9 +25,11 @@ struct Agent {
     ports: Ports,
 }
 
-/// Fills the home, starts the main process if there is a `command`, and then answers at `address`. Returns only with an error.
+/// Populates the home directory, starts the main process if there is a `command`, and then serves requests at
+/// `address`. Returns only on error.
 ///
-/// Each connection begins with the `greeting`. When a container ends, another gets its address, and the daemon may not know yet.
+/// Each connection starts with the `greeting`, which identifies the container: when a container exits, another one may
+/// get its address before the daemon notices.
 pub fn serve(address: &str, greeting: &str, command: &[String]) -> io::Result<Infallible> {
     system::close_to_others();
     let files = Files::at(PathBuf::from(std::env::var_os("HOME").unwrap_or_else(|| "/".into())));
@@ -73,7 +75,7 @@ impl Agent {
         tied_watches.into_iter().for_each(|watch| drop(self.watches.end(watch)));
     }
 
-    /// Returns the last reply; `None` if the request has taken over the connection.
+    /// Returns the last reply, or `None` if the request has taken over the connection.
     fn answer(&self, request: Request, connection: &Arc<TcpStream>) -> Result<Option<Reply>, Failure> {
         let Agent { files, processes, watches, ports } = self;
         let mut send = |reply: Reply| wire::write(&**connection, &reply);
@@ -100,7 +102,7 @@ impl Agent {
                 uploads::write(&path, &metadata, connection)?;
                 files.entry(&path).map(Reply::Entry)
             }
-            // The rest of a file whose failure has been answered. The daemon reads that when it next looks.
+            // The rest of a file whose failure was already reported. The daemon reads that reply when it next checks.
             Request::Data(_) | Request::End => return Ok(io::copy(&mut &**connection, &mut io::sink()).map(|_| None)?),
             Request::Watch(watch) => watches.begin(&watch).map(Reply::Watching),
             Request::Changes(watch, wait_ms) => {

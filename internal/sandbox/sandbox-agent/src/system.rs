@@ -1,6 +1,6 @@
-//! Makes the system calls that the standard library lacks. Their numbers are the same on x86-64 and on ARM.
+//! Wraps the system calls that the standard library lacks. The constants are the same on x86-64 and ARM.
 
-// The agent has no dependencies, so it declares these functions of the C library itself.
+// The agent has no dependencies, so it declares these C library functions itself.
 #![allow(unsafe_code)]
 
 use std::ffi::{CString, c_char, c_int, c_ulong, c_void};
@@ -31,7 +31,7 @@ const POLLIN: i16 = 1;
 const WNOHANG: c_int = 1;
 const WEXITED: c_int = 4;
 const WNOWAIT: c_int = 0x0100_0000;
-/// Bytes of all names of a file's attributes, and of each value.
+/// The buffer size for the list of a file's extended attribute names, and for each value.
 const ATTRIBUTE_BYTES: usize = 8192;
 
 #[repr(C)]
@@ -66,29 +66,30 @@ fn c_path(path: &Path) -> io::Result<CString> {
     Ok(CString::new(path.as_os_str().as_bytes())?)
 }
 
-/// Keeps the other processes of the sandbox from the agent's descriptors, and so from the container's log.
+/// Prevents other processes in the sandbox from accessing the agent's file descriptors, and through them the container
+/// log.
 pub(crate) fn close_to_others() {
-    // SAFETY: this option takes a number.
+    // SAFETY: this option takes an integer.
     unsafe { prctl(PR_SET_DUMPABLE, 0 as c_ulong) };
 }
 
-/// Gives the command a session of its own, and has the kernel kill it before the agent when memory runs out.
+/// Runs the command in its own session, and makes the OOM killer choose it before the agent.
 pub(crate) fn set_apart(command: &mut Command, has_terminal: bool) {
     let prepare = move || {
         checked(setsid())?;
-        // SAFETY: the pointers are to constants, and the descriptor closes at the exec.
+        // SAFETY: the pointers refer to constants, and the descriptor is closed on exec.
         unsafe {
             if has_terminal {
                 checked(ioctl(0, TIOCSCTTY, 0 as c_ulong))?;
             }
-            // Without this its files in /proc would be root's.
+            // Otherwise the process's files in /proc would be owned by root.
             prctl(PR_SET_DUMPABLE, 1 as c_ulong);
             let score = open(c"/proc/self/oom_score_adj".as_ptr(), O_WRONLY | O_CLOEXEC);
             write(score, c"1000".as_ptr().cast(), 4);
         }
         Ok(())
     };
-    // SAFETY: between fork and exec it makes only system calls, and takes no lock and no memory.
+    // SAFETY: between fork and exec, the closure only makes system calls. It neither takes locks nor allocates.
     unsafe { command.pre_exec(prepare) };
 }
 
@@ -100,21 +101,22 @@ pub(crate) fn signal_group(leader: u32, signal: i32) -> io::Result<()> {
     checked(kill(-leader.cast_signed(), signal)).map(drop)
 }
 
-/// Waits until a child has ended, and leaves it to [`reap`]. Fails if there is no child.
+/// Waits until a child has exited, and leaves it for [`reap`]. Fails if there are no children.
 pub(crate) fn await_child() -> io::Result<()> {
     // SAFETY: the buffer has the size of `siginfo_t`.
     checked(unsafe { waitid(0, 0, &mut [0; 16], WEXITED | WNOWAIT) }).map(drop)
 }
 
-/// Takes one child that has ended.
+/// Reaps one exited child.
 pub(crate) fn reap() -> Option<(u32, ExitStatus)> {
     let mut status = 0;
-    // SAFETY: the pointer is to a live number.
+    // SAFETY: the pointer refers to a live integer.
     let pid = unsafe { waitpid(-1, &mut status, WNOHANG) };
     (pid > 0).then(|| (pid.cast_unsigned(), ExitStatus::from_raw(status)))
 }
 
-/// Waits until one of the descriptors can be read or has ended, and returns for each whether it can. None can after the limit.
+/// Waits until one of the descriptors is readable or closed, and returns for each whether it is. All are false after
+/// the timeout.
 pub(crate) fn readable<const N: usize>(descriptors: [Option<BorrowedFd<'_>>; N], limit: Option<Duration>) -> [bool; N] {
     let entry = |descriptor: Option<BorrowedFd<'_>>| PollEntry {
         descriptor: descriptor.map_or(-1, |descriptor| descriptor.as_raw_fd()),
@@ -128,7 +130,7 @@ pub(crate) fn readable<const N: usize>(descriptors: [Option<BorrowedFd<'_>>; N],
     entries.map(|entry| entry.found != 0)
 }
 
-/// A new terminal: the agent's side, and that of the process.
+/// Opens a pseudoterminal, and returns the agent's side and the process's side.
 pub(crate) fn open_terminal(size: TerminalSize) -> io::Result<(File, File)> {
     let open = |path: &str| File::options().read(true).write(true).custom_flags(O_NOCTTY).open(path);
     let own = open("/dev/ptmx")?;
@@ -143,22 +145,22 @@ pub(crate) fn open_terminal(size: TerminalSize) -> io::Result<(File, File)> {
 }
 
 pub(crate) fn resize_terminal(terminal: &File, size: TerminalSize) -> io::Result<()> {
-    // SAFETY: `struct winsize` is four numbers of 16 bits.
+    // SAFETY: `struct winsize` consists of four 16-bit integers.
     checked(unsafe { ioctl(terminal.as_raw_fd(), TIOCSWINSZ, &[size.rows, size.columns, 0, 0]) }).map(drop)
 }
 
-/// A descriptor of inotify that does not block.
+/// Opens a non-blocking inotify descriptor.
 pub(crate) fn open_inotify() -> io::Result<File> {
     // SAFETY: the descriptor is new, so nothing else owns it.
     checked(inotify_init1(O_NONBLOCK | O_CLOEXEC)).map(|descriptor| unsafe { File::from_raw_fd(descriptor) })
 }
 
 pub(crate) fn add_watch(inotify: &File, path: &Path, mask: u32) -> io::Result<i32> {
-    // SAFETY: the text lives until the call has returned.
+    // SAFETY: the string outlives the call.
     checked(unsafe { inotify_add_watch(inotify.as_raw_fd(), c_path(path)?.as_ptr(), mask) })
 }
 
-/// The names of the extended attributes of a path.
+/// Returns the names of a path's extended attributes.
 pub(crate) fn attribute_names(path: &Path) -> io::Result<Vec<String>> {
     let mut names = [0; ATTRIBUTE_BYTES];
     // SAFETY: the buffer has this size.
@@ -177,7 +179,7 @@ pub(crate) fn attribute(path: &Path, name: &str) -> io::Result<String> {
 pub(crate) fn set_attribute(path: &Path, name: &str, value: &str) -> io::Result<()> {
     let path = c_path(path)?;
     let name = CString::new(name)?;
-    // SAFETY: the texts live until the call has returned.
+    // SAFETY: the strings outlive the call.
     let result = unsafe { setxattr(path.as_ptr(), name.as_ptr(), value.as_ptr(), value.len(), 0) };
     checked(result).map(drop)
 }

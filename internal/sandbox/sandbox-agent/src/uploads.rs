@@ -1,7 +1,8 @@
-//! Writes the files that the daemon sends. After a failure a file has what it had before, or is gone if it was new.
+//! Writes the files that the daemon uploads. After a failure, an existing file keeps its content, and a new file is
+//! removed.
 //!
-//! The content for a file that exists goes to a draft beside it, which takes its place when it is whole. Watches hide the draft, and report
-//! the file as written.
+//! New content for an existing file goes to a staging file next to it, which replaces the file once it is complete.
+//! Watches hide the staging file, and report the file as written.
 
 use std::fs::{self, File, Permissions};
 use std::io::{self, Write};
@@ -14,7 +15,7 @@ use crate::files::{METADATA, at, make_parents, open_regular};
 use crate::messages::{Failure, Reply, Request, Variables};
 use crate::{system, wire};
 
-/// The name of a draft begins with this.
+/// The name prefix of staging files and directories.
 pub const DRAFT: &str = ".jaco-upload-";
 
 static DRAFTS: AtomicU64 = AtomicU64::new(0);
@@ -27,7 +28,7 @@ pub(crate) fn write(path: &Path, metadata: &Variables, daemon: &TcpStream) -> Re
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
         Err(error) => return Err(at(path)(error)),
     }
-    // This refuses a file that may not be written, and makes the target of a link that leads to nothing.
+    // This rejects a file that is not writable, and creates the target of a dangling symlink.
     let present = open_regular(File::options().write(true).create(true), path)?;
     let permissions = present.metadata().map_err(at(path))?.permissions();
     let target = fs::canonicalize(path).map_err(at(path))?;
@@ -36,9 +37,9 @@ pub(crate) fn write(path: &Path, metadata: &Variables, daemon: &TcpStream) -> Re
     fs::rename(&draft, &target).inspect_err(|_| drop(fs::remove_file(&draft))).map_err(not_written)
 }
 
-/// Moves the content of a directory that is a draft to its place.
+/// Moves the contents of a staging directory to their destination.
 pub(crate) fn merge(from: &Path, into: &Path) -> Result<(), Failure> {
-    // A directory gives up its entries, and moves, only while its owner may write to it.
+    // A directory must be writable by its owner before it or its entries can be moved.
     let open = |directory: &Path| fs::set_permissions(directory, Permissions::from_mode(0o700)).map_err(at(into));
     open(from)?;
     for child in fs::read_dir(from).and_then(Iterator::collect::<io::Result<Vec<_>>>).map_err(at(into))? {
@@ -59,7 +60,7 @@ pub(crate) fn merge(from: &Path, into: &Path) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Fills a file that was just made, or else removes it: half of it must not pass for the whole.
+/// Fills a newly created file, or removes it on failure, so that a partial file is not mistaken for a complete one.
 fn fill(
     mut file: File,
     path: &Path,
@@ -71,7 +72,7 @@ fn fill(
     let filled = set_metadata(path, metadata)
         .and_then(|()| file.set_permissions(permissions))
         .and_then(|()| receive(daemon, &mut file));
-    // Another upload may have replaced it meanwhile.
+    // Another upload may have replaced the file in the meantime.
     if filled.is_err() && fs::metadata(path).is_ok_and(|found| found.ino() == inode) {
         drop(fs::remove_file(path));
     }

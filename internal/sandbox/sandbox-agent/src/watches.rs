@@ -1,4 +1,4 @@
-//! Watches directories with inotify, and keeps their changes until the daemon asks for them.
+//! Watches directories with inotify, and buffers their changes until the daemon requests them.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -15,10 +15,10 @@ use crate::processes::locked;
 use crate::{system, uploads};
 
 const MAX_WATCHES: usize = 32;
-/// Changes that one watch keeps.
+/// The maximum number of changes that one watch buffers.
 const MAX_CHANGES: usize = 10_000;
 
-/// The bits of inotify for each kind of change.
+/// The inotify mask bits for each kind of change.
 const CHANGES: [(u32, Change); 5] = [
     (0x100 | 0x80, Change::Created),
     (0x2, Change::Written),
@@ -38,7 +38,7 @@ pub(crate) struct Watches {
 
 #[derive(Default)]
 struct Table {
-    /// Each with a pipe whose end stops its thread.
+    /// The open watches, each with a pipe that stops its thread when closed.
     open: BTreeMap<u32, (Arc<Watcher>, PipeWriter)>,
     last_number: u32,
 }
@@ -53,11 +53,11 @@ struct Watcher {
 
 #[derive(Default)]
 struct State {
-    /// By the kernel's numbers.
+    /// The watched directories, by inotify watch descriptor.
     directories: BTreeMap<i32, PathBuf>,
     changes: Vec<(Change, PathBuf)>,
     has_lost_changes: bool,
-    /// The kernel's number for the last renaming of the draft of an upload.
+    /// The inotify cookie of the last rename of an upload's staging file.
     draft_renaming: Option<u32>,
 }
 
@@ -93,7 +93,7 @@ impl Watches {
         Ok(number)
     }
 
-    /// The changes since the last call. It has all that were made before this one.
+    /// Returns the changes since the last call, including all that happened before this call.
     pub(crate) fn changes(&self, number: u32, wait: Duration) -> Result<Vec<Reply>, Failure> {
         let watcher = locked(&self.table).open.get(&number).map(|(watcher, _)| Arc::clone(watcher));
         let watcher = watcher.ok_or_else(|| missing(number))?;
@@ -123,7 +123,7 @@ fn missing(number: u32) -> Failure {
 }
 
 impl Watcher {
-    /// Watches a directory. A new one may have got content before this, which is reported as created.
+    /// Watches a directory. Any content that a new directory gained before this call is reported as created.
     fn add(&self, state: &mut State, directory: &Path, is_new: bool) -> io::Result<()> {
         let mask = CHANGES.iter().fold(IN_ONLYDIR, |mask, (bits, _)| mask | bits);
         state.directories.insert(system::add_watch(&self.inotify, directory, mask)?, directory.to_owned());
@@ -145,7 +145,8 @@ impl Watcher {
     }
 
     fn add_below(&self, state: &mut State, directory: &Path, is_new: bool) {
-        // That is the kernel's error for too many watches. With any other the directory has gone, or is closed to this user.
+        // The kernel returns this error for too many watches. Any other error means that the directory is gone or
+        // inaccessible to this user.
         let added = self.add(state, directory, is_new);
         state.has_lost_changes |= added.is_err_and(|error| error.kind() == io::ErrorKind::StorageFull);
     }
@@ -203,7 +204,7 @@ impl State {
 struct Event {
     directory: i32,
     mask: u32,
-    /// The same in both halves of a renaming, and 0 in other events.
+    /// Identical in both events of a rename, and 0 in all other events.
     renaming: u32,
     name: String,
 }

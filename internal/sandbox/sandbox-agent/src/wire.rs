@@ -1,24 +1,24 @@
-//! Encodes messages as frames: a length of four bytes, and then the fields in their order.
+//! Encodes messages as frames: a four-byte length, followed by the fields in order.
 //!
-//! Decoding never reserves more memory than the frame has bytes, whatever lengths it claims.
+//! Decoding never allocates more memory than the size of the frame, whatever lengths the frame claims.
 
 use std::collections::BTreeMap;
 use std::io::{self, Read, Write};
 
-/// Maximum number of bytes of a frame, without its length.
+/// The maximum size of a frame, excluding its length prefix.
 pub const MAX_FRAME_BYTES: usize = 512 * 1024;
-/// Bytes of a file or of output in one frame.
+/// The maximum amount of file content or output in one frame.
 pub const PIECE_BYTES: usize = 32 * 1024;
 
 /// A value that can be a field of a message.
 pub trait Wire: Sized {
-    /// Appends its bytes.
+    /// Appends the encoded value to `output`.
     fn put(&self, output: &mut Vec<u8>);
-    /// Takes one from the beginning of `input`.
+    /// Decodes a value from the start of `input`, and consumes its bytes.
     fn take(input: &mut &[u8]) -> Option<Self>;
 }
 
-/// The frame of a message. Fails if it is over [`MAX_FRAME_BYTES`].
+/// Encodes a message as a frame. Fails if it exceeds [`MAX_FRAME_BYTES`].
 pub fn encode(message: &impl Wire) -> io::Result<Vec<u8>> {
     let mut body = Vec::new();
     message.put(&mut body);
@@ -28,12 +28,12 @@ pub fn encode(message: &impl Wire) -> io::Result<Vec<u8>> {
     Ok([&(body.len() as u32).to_be_bytes(), body.as_slice()].concat())
 }
 
-/// The number of bytes that follow the head of a frame.
+/// Returns the body length from a frame's length prefix.
 pub fn body_length(head: [u8; 4]) -> io::Result<usize> {
     Some(u32::from_be_bytes(head) as usize).filter(|length| *length <= MAX_FRAME_BYTES).ok_or_else(malformed)
 }
 
-/// The message in the body of a frame.
+/// Decodes the message in a frame body.
 pub fn decode<T: Wire>(mut body: &[u8]) -> io::Result<T> {
     let message = T::take(&mut body).ok_or_else(malformed)?;
     if body.is_empty() { Ok(message) } else { Err(malformed()) }

@@ -1,4 +1,4 @@
-//! Tells from the header fields of a request what it is for. Pure.
+//! Determines the target of a request from its headers. Pure.
 
 use http::{HeaderMap, StatusCode, header};
 
@@ -14,14 +14,15 @@ pub(crate) fn text<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
     headers.get(name)?.to_str().ok()
 }
 
-/// The domain of the sandboxes, and the target.
+/// Returns the sandbox domain and the target.
 pub(crate) fn parse(headers: &HeaderMap) -> Result<(String, Target), Refusal> {
     let host = text(headers, header::HOST.as_str()).unwrap_or_default().to_ascii_lowercase();
     let host = host.split(':').next().unwrap_or_default().trim_end_matches('.');
     let (label, domain) = host.split_once('.').unwrap_or_default();
     let target = match label {
         "api" => Some(Target::Api),
-        // For clients that have one URL for all sandboxes. No port is offered here: its pages would share one origin.
+        // For clients that use one URL for all sandboxes. Ports are not exposed here, because their pages would share
+        // one origin.
         "sandbox" => {
             text(headers, "e2b-sandbox-id").map(|id| Target::Port { id: id.to_owned(), port: jaco_sandbox_agent::PORT })
         }

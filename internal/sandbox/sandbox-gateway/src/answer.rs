@@ -1,4 +1,4 @@
-//! Builds answers and refusals in the shapes that E2B's clients expect.
+//! Builds responses and errors in the formats that E2B clients expect.
 
 use std::io;
 
@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 pub(crate) type Body = UnsyncBoxBody<Bytes, io::Error>;
 
 pub(crate) const JSON: &str = "application/json";
-/// Of a request that is read as a whole.
+/// The maximum size of a request that is buffered in memory.
 pub(crate) const MOST_REQUEST_BYTES: usize = 4 << 20;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -43,7 +43,7 @@ impl Refusal {
         Refusal::new(StatusCode::NOT_IMPLEMENTED, text)
     }
 
-    /// For a request to a sandbox itself, where 404 would mean a missing file.
+    /// Converts an error for a request to the sandbox itself, where 404 would mean a missing file.
     pub(crate) fn of_sandbox(error: UserError) -> Refusal {
         let is_busy = error.code == ErrorCode::RequestTooLarge;
         Refusal::new(if is_busy { StatusCode::TOO_MANY_REQUESTS } else { StatusCode::BAD_GATEWAY }, error.message)
@@ -110,7 +110,7 @@ pub(crate) fn json(value: &Value) -> Response<Body> {
     whole(StatusCode::OK, JSON, value.to_string())
 }
 
-/// An error breaks the answer off, so the client cannot take a part for the whole.
+/// An error aborts the response, so that the client cannot mistake a partial body for a complete one.
 pub(crate) fn streamed(
     content_type: &'static str,
     pieces: impl Stream<Item = io::Result<Bytes>> + Send + 'static,

@@ -1,7 +1,7 @@
-//! Speaks the Connect protocol with JSON, in which E2B's clients ask for commands and files.
+//! Implements the Connect protocol with JSON, which E2B clients use for commands and files.
 //!
-//! A call with one message each way is plain JSON, and its error has an HTTP status. In a stream each message has a flag and a length
-//! before it, and the last one has the error, if any.
+//! A unary call is plain JSON, and its error has an HTTP status. In a stream, each message is prefixed with a flags
+//! byte and a length, and the last message contains the error, if any.
 
 use std::future::ready;
 use std::time::Duration;
@@ -24,12 +24,12 @@ use crate::answer::{self, Body, JSON, MOST_REQUEST_BYTES, Refusal};
 
 const STREAM: &str = "application/connect+json";
 const END_OF_STREAM: u8 = 2;
-/// The time for one reply of the agent.
+/// The timeout for one reply from the agent.
 const REPLY_LIMIT: Duration = Duration::from_secs(60);
-/// A silent stream gets a message this often, so that no proxy ends it.
+/// An idle stream gets a message this often, so that proxies do not close it.
 pub(crate) const KEEPALIVE: Duration = Duration::from_secs(20);
 
-/// The way to one sandbox, whose token the caller has shown.
+/// A handle to one sandbox whose token the caller has presented.
 #[derive(Clone)]
 pub(crate) struct Link {
     pub(crate) sandboxes: Sandboxes,
@@ -41,14 +41,14 @@ impl Link {
         self.sandboxes.connect(&self.sandbox).await.map_err(Refusal::of_sandbox)
     }
 
-    /// Sends a request on a new connection, and returns that with the first reply.
+    /// Sends a request on a new connection, and returns the connection with the first reply.
     pub(crate) async fn call(&self, request: &jaco_sandbox_agent::Request) -> Result<(Agent, Reply), Refusal> {
         let mut agent = self.connect().await?;
         let reply = self.wait(agent.call(request)).await?;
         Ok((agent, reply))
     }
 
-    /// Waits for one step of an agent.
+    /// Waits for one agent operation, with a timeout.
     pub(crate) async fn wait<T>(&self, step: impl Future<Output = Result<T, AgentError>>) -> Result<T, Refusal> {
         match timeout(REPLY_LIMIT, step).await {
             Ok(Ok(done)) => Ok(done),
@@ -59,7 +59,7 @@ impl Link {
 
     pub(crate) async fn explain(&self, error: AgentError) -> Refusal {
         if matches!(error, AgentError::Broken(_)) && self.sandboxes.has_ended(&self.sandbox).await {
-            // E2B's clients look for these words.
+            // E2B clients match this text.
             let text = format!("{} was not found: the sandbox was killed or reached its end of life", self.sandbox.id);
             return Refusal::new(StatusCode::BAD_GATEWAY, text);
         }
@@ -67,24 +67,24 @@ impl Link {
     }
 }
 
-/// The request of a call.
+/// The request side of a Connect call.
 pub(crate) struct Call {
     body: Incoming,
     received: BytesMut,
     is_stream: bool,
-    /// How long the client lets the call take.
+    /// The client's timeout for the call.
     pub(crate) time_limit: Option<Duration>,
 }
 
 pub(crate) enum Answer {
     One(Value),
-    /// An object with one list, under this key. The items are sent as they come, so a long list takes no memory.
+    /// An object with one list under this key. The items are streamed, so a long list is not buffered.
     List(&'static str, BoxStream<'static, Result<Value, Refusal>>),
     Stream(BoxStream<'static, Result<Value, Refusal>>),
 }
 
 impl Call {
-    /// The request's only message, or the first.
+    /// Returns the request's first or only message.
     pub(crate) async fn message<T: DeserializeOwned>(&mut self) -> Result<T, Refusal> {
         self.next().await?.ok_or_else(|| Refusal::invalid("the request has no message"))
     }
@@ -196,7 +196,8 @@ fn stream_of(
     answer::streamed(STREAM, frames)
 }
 
-/// Sends a request whose replies are a list, and returns its items as `item` makes them. `None` stands for a reply of another kind.
+/// Sends a request whose replies form a list, and returns the items as converted by `item`. `item` returns `None` for
+/// an unexpected reply.
 pub(crate) async fn items<T: Send + 'static>(
     link: &Link,
     request: &jaco_sandbox_agent::Request,
@@ -206,7 +207,7 @@ pub(crate) async fn items<T: Send + 'static>(
     Ok(further_items(link.clone(), agent, Some(first), item))
 }
 
-/// The items of a list up to its `Done`.
+/// Returns the remaining items of a list, up to its `Done`.
 pub(crate) fn further_items<T: Send + 'static>(
     link: Link,
     agent: Agent,

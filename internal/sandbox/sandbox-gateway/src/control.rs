@@ -1,4 +1,4 @@
-//! Answers E2B's calls that create, list and end sandboxes, as a client of the gRPC API.
+//! Handles the E2B calls that create, list and terminate sandboxes, as a client of the gRPC API.
 
 mod listing;
 mod options;
@@ -17,7 +17,8 @@ use crate::address::text;
 use crate::answer::{self, Body, JSON, Refusal};
 use crate::{Api, tokens};
 
-/// The version of E2B's agent whose features this gateway has. The SDKs decide by it what they may ask for.
+/// The version of E2B's agent whose features this gateway implements. The SDKs use it to decide which features they may
+/// request.
 const ENVD_VERSION: &str = "0.6.4";
 const MOST_REQUEST_BYTES: usize = 256 * 1024;
 const CALL_LIMIT: Duration = Duration::from_secs(30);
@@ -80,12 +81,12 @@ pub(crate) async fn answer(
 }
 
 async fn client(api: &Api, headers: &HeaderMap) -> Result<Client, Refusal> {
-    // Some SDKs take only keys with this prefix.
+    // Some SDKs accept only keys with this prefix.
     let key = text(headers, "x-api-key").map(|key| key.strip_prefix("e2b_").unwrap_or(key));
     let authorization = key.and_then(|key| HeaderValue::try_from(format!("Bearer {key}")).ok());
     let missing = "X-API-Key is missing: set E2B_API_KEY to `e2b_` and a token of `jaco token issue --role sandbox`";
     let authorization = authorization.ok_or_else(|| Refusal::new(StatusCode::UNAUTHORIZED, missing))?;
-    // The ingress sets this field.
+    // The ingress sets this header.
     let address = text(headers, "x-real-ip").and_then(|address| address.parse().ok());
     let services = api(authorization, address.unwrap_or(IpAddr::V4(Ipv4Addr::LOCALHOST)));
     Ok(Client::connect(Endpoint::InProcess(services)).await?)

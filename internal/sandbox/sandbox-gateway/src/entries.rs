@@ -1,4 +1,4 @@
-//! Describes paths and their changes as E2B does. Pure.
+//! Converts file entries and change events to E2B's format. Pure.
 
 use jaco_sandbox_agent::{Change, Entry, Reply};
 use serde_json::{Value, json};
@@ -31,14 +31,14 @@ pub(crate) fn entry(entry: &Entry) -> Value {
     })
 }
 
-/// As `ls -l` prints them.
+/// Formats the permissions as `ls -l` does.
 fn permissions(entry: &Entry) -> String {
     let letter = |(position, letter): (usize, char)| if entry.mode & (0o400 >> position) == 0 { '-' } else { letter };
     let kind = if entry.is_directory() { 'd' } else { '-' };
     std::iter::once(kind).chain("rwxrwxrwx".chars().enumerate().map(letter)).collect()
 }
 
-/// `None` for a reply that is no change.
+/// Returns `None` if the reply is not a change.
 pub(crate) fn change(reply: Reply) -> Option<Value> {
     let Reply::Changed(change, name, changed) = reply else { return None };
     let kind = match change {

@@ -1,4 +1,4 @@
-//! Answers E2B's service `filesystem.Filesystem`: directories, and watches on them.
+//! Implements E2B's `filesystem.Filesystem` service: directories and directory watches.
 
 use std::future::ready;
 
@@ -23,7 +23,7 @@ struct Fields {
     depth: u32,
     recursive: bool,
     include_entry: bool,
-    /// A sandbox has no such mounts.
+    /// Ignored, because a sandbox has no network mounts.
     #[serde(rename = "allowNetworkMounts")]
     _allow_network_mounts: bool,
     watcher_id: String,
@@ -33,7 +33,7 @@ pub(crate) async fn answer(link: &Link, name: &str, mut call: Call) -> Result<An
     let Fields { path, source, destination, depth, recursive, include_entry, watcher_id, .. } = call.message().await?;
     let watch =
         |path, is_tied| Request::Watch(Watch { path, is_recursive: recursive, has_entries: include_entry, is_tied });
-    // No watch has the number 0.
+    // No watch has the ID 0.
     let number = watcher_id.parse().unwrap_or(0);
     let request = match name {
         "Stat" => Request::Stat(path),

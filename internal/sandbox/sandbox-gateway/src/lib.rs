@@ -1,14 +1,16 @@
-//! Answers the requests for the domain of a deployment's sandboxes: E2B's protocol, and the ports of each sandbox.
+//! Serves requests to a deployment's sandbox domain: the E2B protocol, and the ports of each sandbox.
 //!
-//! The ingress passes them here over loopback, so TLS, HTTP/2 and the limits of clients are those of any route. The host decides:
+//! The ingress forwards the requests here over loopback, so TLS, HTTP/2 and client limits work as on any route. The
+//! host determines the target:
 //!
-//! | host | what | who may |
+//! | Host | Purpose | Authorization |
 //! |---|---|---|
-//! | `api.<domain>` | creates, lists and ends sandboxes | an identity's token: each call passes the authorizer of the gRPC API |
-//! | `49983-<id>.<domain>` | commands and files | the access token of the sandbox, or a URL that is signed with it |
-//! | `<port>-<id>.<domain>` | that port | everybody; of a private sandbox only its URL token |
+//! | `api.<domain>` | Creates, lists and terminates sandboxes | An operator token; each call goes through the gRPC API's authorizer |
+//! | `49983-<id>.<domain>` | Commands and files | The sandbox's access token, or a URL signed with it |
+//! | `<port>-<id>.<domain>` | That port | None, or the URL token for a private sandbox |
 //!
-//! E2B's protocol ends here. The agent inside knows nothing of it, so a sandbox need not restart when the protocol moves.
+//! The gateway terminates the E2B protocol. The agent in the sandbox knows nothing about it, so a sandbox need not
+//! restart when the protocol changes.
 
 mod address;
 mod answer;
@@ -40,7 +42,7 @@ use tokio_util::task::TaskTracker;
 use address::Target;
 use answer::{Body, Refusal};
 
-/// The gRPC API of this daemon for a client with this `Authorization` and this address.
+/// Returns this daemon's gRPC API for a client with this `Authorization` header and this address.
 pub type Api = Arc<dyn Fn(HeaderValue, IpAddr) -> OwnServices + Send + Sync>;
 
 /// The gateway of one node. Cheap to clone.
@@ -48,17 +50,17 @@ pub type Api = Arc<dyn Fn(HeaderValue, IpAddr) -> OwnServices + Send + Sync>;
 pub struct Gateway {
     sandboxes: Sandboxes,
     api: Api,
-    /// The connections to ports. Each ends with its client's.
+    /// The connections to sandbox ports. Each closes with its client connection.
     tasks: TaskTracker,
 }
 
 impl Gateway {
-    /// Connects the parts.
+    /// Creates a gateway.
     pub fn new(sandboxes: Sandboxes, api: Api) -> Gateway {
         Gateway { sandboxes, api, tasks: TaskTracker::new() }
     }
 
-    /// Serves the ingress until this is dropped, or the listener fails.
+    /// Serves requests from the ingress until the future is dropped or the listener fails.
     pub async fn serve(&self, listener: TcpListener) -> std::io::Result<Infallible> {
         let mut connections = JoinSet::new();
         loop {

@@ -1,4 +1,5 @@
-//! Passes a request on to a port of a sandbox, with WebSockets, and shows a page while nothing listens there.
+//! Proxies requests, including WebSockets, to a sandbox port, and shows a placeholder page while nothing is listening
+//! on it.
 
 use std::io;
 
@@ -15,7 +16,7 @@ use crate::connect::Link;
 use crate::{Gateway, tokens};
 
 const TOKEN_FIELD: &str = "e2b-traffic-access-token";
-/// A link has the token in this parameter, for which the browser gets a cookie.
+/// The query parameter in which a link carries the token. The browser exchanges it for a cookie.
 const TOKEN_PARAMETER: &str = "jaco_token";
 
 pub(crate) async fn answer(
@@ -74,25 +75,26 @@ async fn pass_on(
             tokio::io::copy_bidirectional(&mut TokioIo::new(visitor), &mut TokioIo::new(program)).await.ok()
         });
     } else {
-        // They are about the connection to the program, and would end that of the ingress.
+        // These describe the upstream connection, and would close the connection from the ingress.
         answer.headers_mut().remove(header::CONNECTION);
         *answer.version_mut() = http::Version::HTTP_11;
     }
     Ok(answer.map(|body| body.map_err(io::Error::other).boxed_unsync()))
 }
 
-/// Over HTTPS the name has the prefix with which no page of another sandbox can set it.
+/// Over HTTPS, the `__Host-` prefix prevents pages of other sandboxes from setting the cookie.
 fn cookie_name(headers: &HeaderMap) -> &'static str {
     if text(headers, "x-forwarded-proto") == Some("https") { "__Host-jaco_sandbox" } else { "jaco_sandbox" }
 }
 
-/// For a link with the right token: the answer that sets the cookie, and leads to the same address without the token.
+/// If the link has the correct token, returns a response that sets the cookie and redirects to the same URL without the
+/// token.
 fn take_link<B>(request: &Request<B>, token: &str) -> Option<Response<Body>> {
     tokens::query(request).get(TOKEN_PARAMETER).filter(|given| tokens::is_same(given, token))?;
     let others = request.uri().query()?.split('&').filter(|pair| pair.split('=').next() != Some(TOKEN_PARAMETER));
     let others = Vec::from_iter(others).join("&");
     let name = cookie_name(request.headers());
-    // Two slashes at its beginning would make the path a host.
+    // Two leading slashes would turn the path into a host.
     let path = request.uri().path().trim_start_matches(['/', '\\']);
     let location = format!("/{path}{}{others}", if others.is_empty() { "" } else { "?" });
     let secure = if name.starts_with("__Host-") { "; Secure" } else { "" };
@@ -103,7 +105,7 @@ fn take_link<B>(request: &Request<B>, token: &str) -> Option<Response<Body>> {
     Some(answer)
 }
 
-/// Whether the request has the token. It is taken out, so the program does not learn it.
+/// Returns whether the request has the token, and strips it so that the application never sees it.
 fn take_token(headers: &mut HeaderMap, token: &str) -> bool {
     let prefix = format!("{}=", cookie_name(headers));
     let cookies =

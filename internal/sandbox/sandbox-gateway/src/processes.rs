@@ -1,4 +1,4 @@
-//! Answers E2B's service `process.Process`: commands and terminals.
+//! Implements E2B's `process.Process` service: commands and terminals.
 
 use std::future::ready;
 
@@ -15,7 +15,7 @@ use tokio::time::timeout;
 use crate::answer::Refusal;
 use crate::connect::{self, Answer, Call, KEEPALIVE, Link};
 
-/// The process is killed this long after the call's time, so that the client learns of the time and not of the signal.
+/// The process is killed this long after the call times out, so that the client sees a timeout rather than a signal.
 const KILL_DELAY_MS: u64 = 250;
 
 #[derive(Deserialize)]
@@ -56,7 +56,7 @@ enum Process {
     Tag(String),
 }
 
-/// The requests about a running process. Each has one of the further fields, or none.
+/// A request about a running process. Each request sets at most one of the optional fields.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct About {

@@ -1,4 +1,4 @@
-//! Sends requests to the gateway as the ingress does, for sandboxes that are processes of the real agent.
+//! Sends requests to the gateway as the ingress does. The sandboxes are real agent processes.
 
 mod commands;
 mod files;
@@ -19,7 +19,7 @@ use tokio::net::TcpStream;
 
 use super::*;
 
-/// The deployments `boxes` and `others` have sandboxes below `boxes.test` and `others.test`.
+/// The deployments `boxes` and `others` have the sandbox domains `boxes.test` and `others.test`.
 struct Scene {
     store: TestStore,
     machine: Arc<FakeMachine>,
@@ -43,7 +43,7 @@ impl Reply {
         serde_json::from_slice(&self.body).unwrap_or_else(|_| panic!("{}", self.text()))
     }
 
-    /// The messages of a stream of Connect, with that which ends it.
+    /// Returns the messages of a Connect stream, including the end-of-stream message.
     fn messages(mut self) -> Vec<Value> {
         let mut messages = Vec::new();
         while self.body.has_remaining() {
@@ -96,7 +96,7 @@ impl Scene {
         self.machine.containers()[&sandbox.id].home.path().to_owned()
     }
 
-    /// `line` has the method and the path.
+    /// `line` contains the method and the path.
     async fn send(&self, host: &str, line: &str, fields: &[(&str, &str)], body: impl Into<Bytes>) -> Reply {
         let (method, path) = line.split_once(' ').unwrap();
         let head = Request::builder().method(method).uri(path).header("host", host);
@@ -115,7 +115,7 @@ impl Scene {
         tokio::time::timeout(Duration::from_secs(60), async { tokio::join!(exchange, connection).0 }).await.unwrap()
     }
 
-    /// To the agent's port, with the sandbox's token.
+    /// Sends a request to the agent's port, with the sandbox's access token.
     async fn ask(&self, sandbox: &v1::Sandbox, line: &str, fields: &[(&str, &str)], body: impl Into<Bytes>) -> Reply {
         let fields = [&[access(sandbox)], fields].concat();
         self.send(&format!("49983-{}.boxes.test", sandbox.id), line, &fields, body).await

@@ -1,4 +1,4 @@
-//! Checks the tokens of a sandbox, and the user that a request names. Pure.
+//! Validates a sandbox's tokens, and the user that a request specifies. Pure.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ use sha2::{Digest, Sha256};
 use crate::address::text;
 use crate::answer::Refusal;
 
-/// The time of a comparison of hashes tells nothing about the secret.
+/// Compares hashes, so that the timing reveals nothing about the secret.
 pub(crate) fn is_same(given: &str, secret: &str) -> bool {
     Sha256::digest(given) == Sha256::digest(secret)
 }
@@ -39,7 +39,7 @@ fn check_user(name: &str) -> Result<(), Refusal> {
     Err(Refusal::new(StatusCode::FORBIDDEN, text))
 }
 
-/// A request for `/files` has the access token, or a signature for its path and its direction.
+/// A request for `/files` must have the access token, or a signature for its path and operation.
 pub(crate) fn check_file_request<B>(request: &Request<B>, token: &str, now_ms: u64) -> Result<(), Refusal> {
     let query = query(request);
     let value = |name: &str| query.get(name).map_or("", String::as_str);

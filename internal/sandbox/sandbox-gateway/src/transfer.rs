@@ -1,4 +1,4 @@
-//! Answers `/files`: downloads and uploads. No file is kept here, whatever its size.
+//! Handles downloads and uploads at `/files`. Files of any size are streamed, never buffered.
 
 use std::io::{self, Write};
 use std::sync::Arc;
@@ -22,10 +22,11 @@ use crate::{entries, tokens};
 const METADATA_PREFIX: &str = "x-metadata-";
 const MOST_METADATA_BYTES: usize = 4096;
 const MOST_FILES: usize = 1_000;
-/// Bytes of a form that may come without any content of a file. The parser keeps them.
+/// The maximum number of consecutive form bytes without any file content. The parser buffers them.
 const MOST_IDLE_BYTES: usize = 1 << 20;
-/// When the source of a stream fails, Node.js ends the HTTP/2 body in order, and resets the request a few milliseconds later. The ingress
-/// then closes its connection, which drops the upload. So a body without a length is committed only after this time.
+/// When the source of a stream fails, Node.js ends the HTTP/2 body normally, and resets the request a few milliseconds
+/// later. The ingress then closes its connection, which drops the upload. A body without a length is therefore
+/// committed only after this delay.
 const RESET_GRACE: Duration = Duration::from_millis(100);
 
 pub(crate) async fn answer(link: &Link, request: Request<Incoming>) -> Result<Response<Body>, Refusal> {
@@ -75,7 +76,7 @@ fn metadata(headers: &HeaderMap) -> Result<Variables, Refusal> {
     Ok(metadata)
 }
 
-/// A file that is being written. If this is dropped before its end, the agent leaves the file as it was.
+/// A file that is being written. If this is dropped before it finishes, the agent leaves the file unchanged.
 struct Upload<'a> {
     link: &'a Link,
     agent: Agent,
@@ -90,7 +91,7 @@ impl<'a> Upload<'a> {
     async fn write(&mut self, bytes: &[u8]) -> Result<(), Refusal> {
         for piece in bytes.chunks(wire::PIECE_BYTES) {
             self.link.wait(self.agent.send(&jaco_sandbox_agent::Request::Data(piece.to_vec()))).await?;
-            // A full file system must end a huge upload now, and not after its last byte.
+            // A full file system must abort a huge upload immediately, not after its last byte.
             if let Some(early) = self.agent.reply().now_or_never() {
                 return Err(self.link.explain(early.err().unwrap_or_else(AgentError::unexpected)).await);
             }
@@ -117,7 +118,7 @@ async fn upload_body(mut upload: Upload<'_>, body: Incoming, is_compressed: bool
             continue;
         }
         while !piece.is_empty() {
-            // One call unpacks a bounded amount, however well the piece is packed.
+            // Each call decompresses a bounded amount, regardless of the compression ratio.
             let taken = decoder.write(&piece).map_err(damaged)?;
             piece = piece.split_off(taken);
             upload.write(&std::mem::take(decoder.get_mut())).await?;
@@ -131,7 +132,7 @@ async fn upload_body(mut upload: Upload<'_>, body: Incoming, is_compressed: bool
     upload.end().await
 }
 
-/// With a `path` the form may have only that file: a signature allows no other.
+/// With a `path`, the form may contain only that file, because a signature covers no other.
 async fn upload_form(
     link: &Link,
     path: Option<String>,
@@ -158,8 +159,8 @@ async fn upload_form(
     Ok(written)
 }
 
-/// Pauses before each piece, and before the end. The parser takes all pieces that are ready before it hands on any, and
-/// it refuses a form whose first boundary comes together with the end.
+/// Yields to the runtime before each chunk and before the end. The parser consumes all ready chunks before it emits
+/// any, and it rejects a form whose first boundary arrives together with the end.
 fn one_at_a_time(
     pieces: impl Stream<Item = io::Result<Bytes>>,
     idle_bytes: Arc<AtomicUsize>,

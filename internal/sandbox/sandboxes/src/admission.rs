@@ -1,21 +1,22 @@
-//! Lets only as many creations of an owner start containers at once as the owner has room for.
+//! Limits an owner's concurrent container starts to the owner's number of free slots.
 //!
-//! The record decides about the limit. Without this, twenty calls would start twenty containers of which three get a record.
+//! The record is what enforces the limit. Without this module, twenty calls would start twenty containers, of which
+//! only three get a record.
 
 use std::collections::BTreeMap;
 
 use jaco_types::UserError;
 use tokio::sync::watch;
 
-/// The starts under way on this node, by what they count for, such as the prefix of an owner's records.
+/// The starts in progress on this node, by the key that they count toward, such as an owner's record prefix.
 #[derive(Clone, Default)]
 pub(crate) struct Admission(watch::Sender<BTreeMap<String, usize>>);
 
-/// Counts until it is dropped.
+/// Counts as a start in progress until it is dropped.
 pub(crate) struct Admitted(Admission, String);
 
 impl Admission {
-    /// Waits while those under way could use up the `room`: one of them may fail.
+    /// Waits while the starts in progress could exhaust `capacity`, because one of them may still fail.
     pub(crate) async fn enter(
         &self,
         prefix: String,

@@ -1,6 +1,7 @@
-//! Talks to the agent of a sandbox, which the sandbox's programs may have taken over.
+//! Communicates with a sandbox's agent, which code in the sandbox may have compromised.
 //!
-//! A frame is bounded before it is read, and the text of a failure is made safe for terminals. Callers bound the time.
+//! A frame's size is checked before it is read, and failure messages are sanitized for terminals. Callers apply
+//! timeouts.
 
 use std::io;
 use std::pin::Pin;
@@ -16,29 +17,29 @@ use tokio::sync::OwnedSemaphorePermit;
 
 const MOST_TEXT_CHARACTERS: usize = 500;
 
-/// A connection to an agent. After [`Request::Connect`] it is read and written as the connection to that port.
+/// A connection to an agent. After [`Request::Connect`], reads and writes go to that port.
 #[derive(Debug)]
 pub struct Agent {
     stream: TcpStream,
-    /// The part of the next frame that has come.
+    /// The received part of the next frame.
     received: Vec<u8>,
-    /// Counts against the connections of the sandbox, on its own node.
+    /// Counts toward the sandbox's connection limit. Held only on the sandbox's own node.
     _permit: Option<OwnedSemaphorePermit>,
 }
 
-/// Why a request to an agent has failed.
+/// Why a request to an agent failed.
 #[derive(Debug, thiserror::Error)]
 pub enum AgentError {
-    /// It has said so.
+    /// The agent reported a failure.
     #[error("{}", .0.text())]
     Failed(Failure),
-    /// The connection has ended, or the answer makes no sense.
+    /// The connection closed, or the reply is invalid.
     #[error("the sandbox has ended, or does not answer")]
     Broken(#[from] io::Error),
 }
 
 impl AgentError {
-    /// For a reply that does not belong to the request.
+    /// Returns the error for a reply that does not match the request.
     pub fn unexpected() -> AgentError {
         AgentError::Broken(io::ErrorKind::InvalidData.into())
     }
@@ -57,14 +58,15 @@ impl From<AgentError> for UserError {
     }
 }
 
-/// Has the kernel notice within seconds that the other end is gone. A dead node or container closes no connection.
+/// Enables TCP keepalive, so that a vanished peer is detected within seconds. A dead node or container does not close
+/// its connections.
 fn probe_when_silent(stream: &TcpStream) {
     let second = Duration::from_secs(1);
     let probes = socket2::TcpKeepalive::new().with_time(3 * second).with_interval(2 * second).with_retries(4);
     drop(socket2::SockRef::from(stream).set_tcp_keepalive(&probes));
 }
 
-/// One line without control characters, of bounded length.
+/// Returns the text as a single line of bounded length, without control characters.
 pub(crate) fn harmless(text: &str) -> String {
     let letters = text.trim().chars().map(|letter| if letter.is_control() { ' ' } else { letter });
     letters.take(MOST_TEXT_CHARACTERS).collect()
@@ -83,7 +85,7 @@ impl Agent {
         Ok(self.stream.write_all(&frame).await?)
     }
 
-    /// Cancelling loses nothing. It never reads beyond the frame.
+    /// Receives one message, never reading beyond its frame. Cancel safe.
     pub(crate) async fn receive<T: Wire>(&mut self) -> io::Result<T> {
         loop {
             let length = self.received.first_chunk().map(|head| wire::body_length(*head)).transpose()?;
@@ -98,7 +100,7 @@ impl Agent {
         }
     }
 
-    /// The next reply that is no failure. Cancelling loses nothing.
+    /// Returns the next reply, or a reported failure as an error. Cancel safe.
     pub async fn reply(&mut self) -> Result<Reply, AgentError> {
         match self.receive().await? {
             Reply::Failed(mut failure) => {

@@ -1,4 +1,4 @@
-//! Carries out what callers ask for: creates, lists, extends and ends sandboxes, and leads to their agents.
+//! Handles sandbox requests: creates, lists, extends and terminates sandboxes, and connects to their agents.
 
 use std::time::Duration;
 
@@ -14,15 +14,15 @@ use crate::error::{Fault, Refusal};
 use crate::template::Template;
 use crate::{Sandboxes, describe, records, relay};
 
-/// How long a node waits for its view to catch up before it says that a sandbox does not exist.
+/// How long a node waits for its view to catch up before it reports that a sandbox does not exist.
 const CATCH_UP_LIMIT: Duration = Duration::from_secs(1);
 
-/// A running sandbox, for a request that brings one of its tokens, or needs none.
+/// A running sandbox with its tokens, for a request that presents one of them or needs none.
 #[derive(Debug, Clone)]
 pub struct Entrance {
-    /// Its record.
+    /// The sandbox record.
     pub sandbox: Sandbox,
-    /// The tokens with which the caller's must be compared.
+    /// The tokens that the caller's token must be compared with.
     pub tokens: v1::SandboxTokens,
 }
 
@@ -35,14 +35,14 @@ struct Terms {
 }
 
 impl Sandboxes {
-    /// Returns when the sandbox takes commands.
+    /// Creates a sandbox, and returns once it accepts commands.
     pub async fn create(&self, request: v1::CreateSandboxRequest, by: &Requester) -> Result<v1::Sandbox, UserError> {
         let store = &self.parts.store;
         let clock = &self.parts.clock;
         let view = store.linearizable_view().await.map_err(|error| error.user_error())?;
         let template = Template::find(&view, &by.deployments, &request.deployment, &request.template)?;
         if request.dry_run {
-            // Its containers count for no owner.
+            // The containers of a dry run count toward no owner's limit.
             if !by.rights.role.allows(Role::Deployer) {
                 return Err(Refusal::DryRunDenied.into());
             }
@@ -52,13 +52,14 @@ impl Sandboxes {
         let room = || Ok(records::free_slots(&store.view(), &template, &owner, clock.now_ms())?.len());
         let prefix = Sandbox::prefix_of(&template.deployment, &template.name, &owner);
         let admitted = self.admission.enter(prefix.clone(), room).await;
-        // It comes before a refusal, as the first request may have taken the owner's last slot.
+        // Check for a retry before reporting the limit, because the first request may have taken the owner's last slot.
         let request_hash = records::request_hash(&request, by);
         if let Some(earlier) = records::made_by_request(&store.view(), &prefix, request_hash, clock.now_ms()) {
             return self.with_tokens(earlier);
         }
         let admitted = admitted?;
-        // It goes on when the caller leaves. Else a caller could start any number of containers that count for no owner.
+        // The creation continues if the caller disconnects. Otherwise a caller could start any number of containers
+        // that count toward no owner's limit.
         let (own, creator) = (self.clone(), by.identity.clone());
         let creation = self.keeper.tasks.spawn(async move {
             let _admitted = admitted;
@@ -111,7 +112,8 @@ impl Sandboxes {
         self.with_tokens(&sandbox)
     }
 
-    /// Commits what `plan` makes of the newest view, and returns its sandbox once this node's view has the change.
+    /// Commits the transaction that `plan` builds from the latest view, and returns its sandbox once this node's view
+    /// includes the change.
     async fn commit(
         &self,
         plan: impl Fn(&View) -> Result<(Transaction, Sandbox), UserError>,
@@ -129,23 +131,23 @@ impl Sandboxes {
         planned.ok_or_else(|| ProposeError::Stopped.user_error())
     }
 
-    /// By this node's view.
+    /// Lists the sandboxes in this node's view.
     pub fn list(&self, request: &v1::ListSandboxesRequest, by: &Requester) -> v1::SandboxList {
         describe::list(&self.parts.store.view(), by, request, self.parts.clock.now_ms())
     }
 
-    /// The record, if it exists for this caller.
+    /// Returns the record, if it is visible to this caller.
     pub async fn find(&self, id: &str, by: &Requester) -> Result<Sandbox, UserError> {
         records::find(&self.view_with(id).await, by, id, self.parts.clock.now_ms()).cloned()
     }
 
-    /// With its tokens.
+    /// Returns the sandbox, including its tokens.
     pub async fn get(&self, id: &str, by: &Requester) -> Result<v1::Sandbox, UserError> {
         let view = self.parts.store.linearizable_view().await.map_err(|error| error.user_error())?;
         self.with_tokens(records::find(&view, by, id, self.parts.clock.now_ms())?)
     }
 
-    /// Moves the deadline. The answer has the tokens.
+    /// Changes the deadline. The response includes the tokens.
     pub async fn extend(&self, request: &v1::ExtendSandboxRequest, by: &Requester) -> Result<v1::Sandbox, UserError> {
         let extend = |view: &View, sandbox: &Sandbox| {
             if describe::is_on_dead_node(view, sandbox) {
@@ -156,7 +158,7 @@ impl Sandboxes {
         self.with_tokens(&self.change(&request.id, by, extend).await?)
     }
 
-    /// Has its node remove the container. The record stays until its deadline.
+    /// Marks the sandbox as stopped, so that its node removes the container. The record is kept until its deadline.
     pub async fn stop(&self, id: &str, by: &Requester) -> Result<v1::Sandbox, UserError> {
         let stop = |_: &View, sandbox: &Sandbox| {
             let stopped = sandbox.stopped.clone().or_else(|| Some(format!("it was stopped by {}", by.identity)));
@@ -184,7 +186,7 @@ impl Sandboxes {
         .await
     }
 
-    /// Deletes the record, and so has its node remove the container.
+    /// Deletes the record, so that the sandbox's node removes the container.
     pub async fn remove(&self, id: &str, by: &Requester) -> Result<v1::Sandbox, UserError> {
         let plan = |view: &View| {
             let sandbox = records::find(view, by, id, self.parts.clock.now_ms())?;
@@ -204,12 +206,12 @@ impl Sandboxes {
     fn tokens(&self, view: &View, sandbox: &Sandbox) -> Result<v1::SandboxTokens, UserError> {
         let opened = self.parts.sealing.keyring(view)?.open_text(sandbox, &sandbox.token);
         let access = opened.map_err(|error| Fault::Opening(error.to_string()))?.reveal().to_owned();
-        // It is given to visitors, and must not lead back to the other.
+        // The URL token is shared with clients, so it must not reveal the access token.
         let url = sandbox.is_private.then(|| hex::encode(Sha256::digest(format!("url {access}"))));
         Ok(v1::SandboxTokens { access, url: url.unwrap_or_default() })
     }
 
-    /// This node's view; a newer one if it lacks the sandbox, which another node may have just created.
+    /// Returns this node's view, catching up first if it lacks the sandbox, which another node may have just created.
     async fn view_with(&self, id: &str) -> View {
         let store = &self.parts.store;
         if SandboxId::new(id).is_ok() && records::by_id(&store.view(), id).is_none() {
@@ -222,7 +224,7 @@ impl Sandboxes {
         store.view()
     }
 
-    /// The deployment whose sandboxes have this domain.
+    /// Returns the deployment that has this sandbox domain.
     pub fn deployment_at(&self, domain: &str) -> Option<DeploymentName> {
         let view = self.parts.store.view();
         let mut routes = view.list::<jaco_types::Route>().filter(|route| route.domain.wildcard_base() == Some(domain));
@@ -232,7 +234,7 @@ impl Sandboxes {
         route.map(|route| route.deployment.clone())
     }
 
-    /// The running sandbox of a deployment with this id. It checks no right.
+    /// Returns the deployment's running sandbox with this ID. Does not check permissions.
     pub async fn entrance(&self, deployment: &DeploymentName, id: &str) -> Result<Entrance, UserError> {
         let view = self.view_with(id).await;
         let now_ms = self.parts.clock.now_ms();
@@ -242,14 +244,14 @@ impl Sandboxes {
         Ok(Entrance { tokens: self.tokens(&view, sandbox)?, sandbox: sandbox.clone() })
     }
 
-    /// Whether a sandbox has ended, by all that the cluster knows now.
+    /// Returns whether a sandbox has terminated, according to the latest cluster state.
     pub async fn has_ended(&self, sandbox: &Sandbox) -> bool {
         drop(timeout(CATCH_UP_LIMIT, self.parts.store.linearizable_view()).await);
         let view = self.parts.store.view();
         records::by_id(&view, sandbox.id.as_str()).is_none_or(|now| !now.is_live(self.parts.clock.now_ms()))
     }
 
-    /// A connection to the agent of a sandbox on any node. It checks no right.
+    /// Connects to the agent of a sandbox on any node. Does not check permissions.
     pub async fn connect(&self, sandbox: &Sandbox) -> Result<Agent, UserError> {
         records::check_runs(sandbox)?;
         let view = self.parts.store.view();

@@ -1,4 +1,4 @@
-//! Turns records and templates into answers of the API. Pure.
+//! Converts sandbox records and templates to API responses. Pure.
 
 use jaco_proto::v1;
 use jaco_proto::v1::sandbox::State;
@@ -16,7 +16,7 @@ pub(crate) fn host(view: &View, sandbox: &Sandbox) -> String {
     view.get::<Node>(&sandbox.node.to_string()).map(|node| node.hostname.to_string()).unwrap_or_default()
 }
 
-/// Without its tokens.
+/// Describes a sandbox, without its tokens.
 pub(crate) fn sandbox(view: &View, sandbox: &Sandbox) -> v1::Sandbox {
     let route = view.active_spec(&sandbox.deployment).and_then(|spec| spec.sandbox_route());
     let state = if sandbox.stopped.is_some() {

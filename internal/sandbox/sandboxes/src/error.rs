@@ -1,14 +1,14 @@
-//! Says why a sandbox cannot be made or used, and turns that into a user's error.
+//! Defines the errors of creating and using sandboxes, and converts them to user errors.
 
 use std::time::Duration;
 
 use jaco_types::{ErrorCode, SandboxId, UserError};
 use tokio::task::JoinError;
 
-/// A request that is wrong, or that its caller may not make.
+/// A request that is invalid, or that the caller is not permitted to make.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Refusal {
-    // E2B's clients know an ended sandbox by the words "was not found".
+    // E2B clients recognize a terminated sandbox by the text "was not found".
     #[error("the sandbox {:?} was not found; it may have been removed, or has expired", format!("{:.40}", .0))]
     NotFound(String),
     #[error("there is no template {:?}; {}", format!("{:.80}", .name), advice_on(.known))]
@@ -75,7 +75,7 @@ impl From<Refusal> for UserError {
     }
 }
 
-/// A sandbox, or a container for one, that cannot be had now.
+/// Why a sandbox, or a container for one, is currently unavailable.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Unavailable {
     #[error("the sandbox {id} has stopped: {reason}; create another")]
@@ -88,7 +88,7 @@ pub(crate) enum Unavailable {
     SilentAgent(SandboxId),
     #[error("the sandbox {id} is on {host}, which {state}")]
     SilentNode { id: SandboxId, host: String, state: String },
-    /// `reason` has those of all nodes, which are the variants below.
+    /// `reason` combines the errors of all nodes, which are the variants below.
     #[error("no sandbox of {template} can start: {reason}")]
     CannotStart { template: String, reason: String },
     #[error("it has {limit} sandboxes already")]
@@ -119,14 +119,14 @@ impl From<Unavailable> for UserError {
     }
 }
 
-/// Why files did not get into a sandbox, or out of it.
+/// Why copying files to or from a sandbox failed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum CopyError {
     #[error("the sandbox has no directory {0:?}")]
     NoDirectory(String),
     #[error("{0}; there is no room: remove files, or raise `home_size` or `tmp_size` of the template")]
     NoRoom(String),
-    /// What `tar` or the agent has said.
+    /// The error message from `tar` or the agent.
     #[error("{0}")]
     Complaint(String),
 }
@@ -137,7 +137,7 @@ impl From<CopyError> for UserError {
     }
 }
 
-/// A fault of this daemon.
+/// An internal error in this daemon.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Fault {
     #[error("the creation of a sandbox has failed")]

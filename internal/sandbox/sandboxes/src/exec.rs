@@ -1,4 +1,5 @@
-//! Runs `jaco sandbox exec` and `cp`. A copy is the sandbox's own `tar`, so it has the rights of the sandbox.
+//! Implements `jaco sandbox exec` and `cp`. A copy runs the sandbox's own `tar`, so it has only the sandbox's
+//! privileges.
 
 use std::path::Path;
 use std::time::Duration;
@@ -29,7 +30,7 @@ struct Exec {
     output: mpsc::Sender<Result<Event, UserError>>,
 }
 
-/// The directory into which a copy is unpacked, so that one which fails replaces no file. It is removed when this is dropped.
+/// The directory that a copy is extracted to, so that a failed copy replaces no files. It is removed on drop.
 struct Draft {
     sandboxes: Sandboxes,
     sandbox: Sandbox,
@@ -48,7 +49,7 @@ impl Drop for Draft {
 }
 
 impl Sandboxes {
-    /// The command gets SIGHUP when the answers are dropped before its end.
+    /// Runs a command or a copy. The command gets SIGHUP if the response stream is dropped before it exits.
     pub async fn exec(
         &self,
         start: v1::ExecStart,
@@ -66,7 +67,7 @@ impl Sandboxes {
             let ended = exec.serve(agent, start, input).await;
             drop(exec.output.send(ended.map(Event::ExitCode)).await);
         });
-        // The work is part of the stream, and so ends with it.
+        // The work is part of the stream, so dropping the stream cancels it.
         let work = work.into_stream().filter_map(|()| std::future::ready(None));
         let events = stream::select(stream::poll_fn(move |context| events.poll_recv(context)), work);
         Ok(events.map(|event| event.map(|event| v1::ExecResponse { event: Some(event) })).boxed())
@@ -140,7 +141,7 @@ impl Exec {
         self.send(Event::Stderr(text.into())).await;
     }
 
-    /// With a `complaint`, the beginning of standard error goes there.
+    /// If `stderr` is set, the start of standard error is captured there instead of being forwarded.
     async fn run(
         &self,
         mut agent: Agent,
@@ -179,7 +180,7 @@ impl Exec {
         }
     }
 
-    /// Passes on the input, and new sizes of the terminal.
+    /// Forwards input and terminal resizes.
     async fn feed(&self, pid: u32, mut input: Input, has_terminal: bool) -> Result<(), UserError> {
         let mut agent = self.sandboxes.connect(&self.sandbox).await?;
         let process = Selector::Pid(pid);
@@ -194,7 +195,7 @@ impl Exec {
                 Some(Message::Start(_)) | None => Vec::new(),
             };
             for request in requests {
-                // The command may have ended, or closed its input. Its output tells.
+                // The command may have exited or closed its input. Its output stream reports which.
                 if agent.call(&request).await.is_err() {
                     return Ok(());
                 }
@@ -207,13 +208,13 @@ impl Exec {
     }
 }
 
-/// The kernel gives no reason for a kill, and this is the usual one. It must fit a line of 80 columns: it travels as the command's
-/// standard error, which a client never wraps.
+/// The kernel gives no reason for a kill, and this is the usual one. The message must fit in 80 columns, because it is
+/// sent as the command's standard error, which clients never wrap.
 fn reason_for_kill(memory_bytes: u64) -> String {
     format!("The command was killed: processes and files may have filled {} MiB of memory.", memory_bytes >> 20)
 }
 
-/// The user knows nothing of the draft, whose name ends the path in the agent's words.
+/// Strips the staging directory, which the user does not know about, from the end of the path in the agent's message.
 fn copy_failed(error: AgentError) -> UserError {
     let AgentError::Failed(failure) = &error else { return error.into() };
     let without_draft = failure.text().split_once(DRAFT).map(|(directory, rest)| {
@@ -242,7 +243,7 @@ fn terminal_size(size: v1::TerminalSize) -> TerminalSize {
     TerminalSize { columns: short(size.columns), rows: short(size.rows) }
 }
 
-/// The directory and the name. The directory of a relative name is empty, which stands for the home.
+/// Splits a path into directory and name. The directory of a bare name is empty, which means the home directory.
 fn split(path: &str) -> (&str, &str) {
     path.split_at(path.rfind('/').map_or(0, |slash| slash + 1))
 }

@@ -1,4 +1,4 @@
-//! Stands in for a node in tests. Its containers are processes of the real agent, each at an address of loopback.
+//! Fakes a node for tests. Its containers are real agent processes, each on its own loopback address.
 #![allow(missing_docs, clippy::unwrap_used)] // Only tests use it.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -35,7 +35,7 @@ pub struct FakeMachine {
     pub starts: Mutex<usize>,
     pub refusal: Mutex<Option<&'static str>>,
     pub start_refusal: Mutex<Option<&'static str>>,
-    /// Held by a test while the image is on its way.
+    /// A test holds this lock to simulate an image pull in progress.
     pub pull: tokio::sync::RwLock<()>,
     endings: broadcast::Sender<String>,
 }
@@ -52,7 +52,7 @@ impl FakeMachine {
         })
     }
 
-    /// By the ids of their sandboxes.
+    /// Returns the containers, by sandbox ID.
     pub fn containers(&self) -> MutexGuard<'_, BTreeMap<String, Container>> {
         self.containers.lock().unwrap()
     }
@@ -138,7 +138,7 @@ impl Peers for FakeMachine {
     }
 }
 
-/// With the record that the store needs for it.
+/// Returns the first node's encryption keys, with the data key record that the cluster state needs for them.
 pub fn sealing_of_first_node(meta: &ClusterMeta) -> (Sealing, DataKey) {
     let (secret, recovery) = (SealSecretKey::generate().unwrap(), RecoveryKey::generate().unwrap());
     let authority = Authority::generate(&meta.cluster_id, 1_800_000_000_000).unwrap();
@@ -146,7 +146,7 @@ pub fn sealing_of_first_node(meta: &ClusterMeta) -> (Sealing, DataKey) {
     (Sealing::new(NodeId(1), secret), data_key)
 }
 
-/// The sandboxes of the first node.
+/// Creates the sandbox service of the first node.
 pub fn daemon(
     store: Arc<dyn Store>,
     clock: Arc<dyn Clock>,

@@ -1,6 +1,7 @@
-//! Writes the files that the container of a sandbox mounts: the agent, its user, and its resolver.
+//! Writes the files that a sandbox container mounts: the agent, the user and group files, and the resolver
+//! configuration.
 //!
-//! The name of each says what it has, so none is ever changed while a container has it.
+//! Each file's name identifies its content, so a file never changes while a container has it mounted.
 
 use std::fs::{self, Permissions};
 use std::io;
@@ -20,7 +21,8 @@ pub const AGENT_PATH: &str = "/.jaco-agent";
 static AGENT_NAME: LazyLock<String> =
     LazyLock::new(|| format!("agent-{}", jaco_types::store_key(&hex::encode(Sha256::digest(AGENT_PROGRAM)))));
 
-/// Writes the files that the directory lacks, and returns each with its path in the container. Blocks.
+/// Writes the files that are missing from the directory, and returns every file with its path in the container.
+/// Blocking.
 pub fn provide_files(directory: &Path, user: u32, resolver: Ipv4Addr) -> io::Result<Vec<(PathBuf, &'static str)>> {
     let users = format!("root:x:0:0::/root:/bin/sh\nuser:x:{user}:{user}::/home/user:/bin/bash\n");
     let groups = format!("root:x:0:\nuser:x:{user}:\n");
@@ -35,7 +37,7 @@ pub fn provide_files(directory: &Path, user: u32, resolver: Ipv4Addr) -> io::Res
     let mut provided = Vec::new();
     for (name, content, mode, target) in files {
         let path = directory.join(name);
-        // After a power cut it may be empty.
+        // The file may be empty after a power failure.
         if !fs::metadata(&path).is_ok_and(|found| found.len() == content.len() as u64) {
             let file = AtomicFile::unique_in(directory, ".tmp")?;
             file.as_file().set_permissions(Permissions::from_mode(mode))?;

@@ -1,6 +1,6 @@
-//! Starts, hands out and removes the containers of this node's sandboxes.
+//! Starts, assigns and removes this node's sandbox containers.
 //!
-//! Each call to the engine is a task of the keeper, so a caller that leaves loses track of no container.
+//! Each Docker call runs in a task that the manager owns, so no container is leaked when a caller disconnects.
 
 mod holdings;
 
@@ -25,22 +25,23 @@ use crate::template::Template;
 use crate::{Parts, records};
 use holdings::{Holdings, MOST_CONNECTIONS, Purpose};
 
-/// Containers that the engine starts at once, and removes at once.
+/// The maximum number of concurrent container starts, and of concurrent removals.
 const AT_ONCE: usize = 4;
-/// The time for an agent to listen after its start, and the pause between two attempts. It fills the home first.
+/// How long an agent may take to start listening, and the delay between connection attempts. The agent populates the
+/// home directory first.
 const AGENT_START_LIMIT: Duration = Duration::from_secs(20);
 const AGENT_START_PAUSE: Duration = Duration::from_millis(5);
-/// The time for a running agent to take a connection, or the owner's variables.
+/// How long a running agent may take to accept a connection, or the owner's environment variables.
 const AGENT_LIMIT: Duration = Duration::from_secs(3);
-/// The pause before a removal is tried again.
+/// The delay before a failed removal is retried.
 const REMOVAL_PAUSE: Duration = Duration::from_secs(1);
 
 pub(crate) struct Keeper {
     parts: Arc<Parts>,
     holdings: Mutex<Holdings>,
-    /// Notified when the holdings have changed.
+    /// Notified when the inventory changes.
     pub(crate) changed: Notify,
-    /// Notified when the engine may have a container that is not held.
+    /// Notified when Docker may have a container that is not in the inventory.
     pub(crate) needs_listing: Notify,
     starts: Semaphore,
     removals: Semaphore,
@@ -66,7 +67,8 @@ impl Keeper {
         self.holdings.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// A container that has the owner's variables. `None` if only a warm one will do, and there is none.
+    /// Returns a container with the owner's environment variables set, or `None` if only a warm container is acceptable
+    /// and there is none.
     pub(crate) async fn offer(
         self: &Arc<Self>,
         template: Template,
@@ -90,9 +92,10 @@ impl Keeper {
         Ok(Some(found.id))
     }
 
-    /// Shows that a container of this template starts here: one of the pool has, or a new one does and is removed. Returns its id.
+    /// Verifies that a container of this template can start here, and returns its ID. Uses a pooled container as proof,
+    /// or starts and removes a new one.
     pub(crate) async fn check(self: &Arc<Self>, template: Template) -> Result<SandboxId, UserError> {
-        // A caller that has left during a long pull asks again, and must not pile up starts.
+        // A caller that disconnected during a long pull retries, and must not pile up starts.
         let turn = self.checks.enter(template.key(), || Ok(1)).await?;
         if let Some(warm) = self.holdings().held.values().find(|held| held.is_warm_for(&template)) {
             return Ok(warm.found.id.clone());
@@ -113,7 +116,7 @@ impl Keeper {
         Ok(found.id)
     }
 
-    /// Gives up a container whose agent does not take the variables.
+    /// Sends the owner's environment variables to the agent, and discards the container if that fails.
     async fn adopt(&self, found: &Found, variables: &Variables) -> Result<(), AgentError> {
         let adopt = async {
             let mut agent = dial(found, None).await?;
@@ -134,7 +137,7 @@ impl Keeper {
         Ok(())
     }
 
-    /// Starts a container for the pool, or as an offer.
+    /// Starts a container for the pool or for an offer.
     async fn start(&self, template: Template, is_for_pool: bool) -> Result<Found, UserError> {
         if !self.holdings().is_listed {
             self.list().await?;
@@ -148,7 +151,7 @@ impl Keeper {
             Ok(found) if is_for_pool => holdings.add(found.clone(), Purpose::Pool(template)),
             Ok(found) => holdings.add(found.clone(), Purpose::offered_at(self.parts.clock.monotonic())),
             Err(_) => {
-                // The image may be gone, and the engine may have made the container all the same.
+                // The image may be gone, and Docker may have created the container despite the error.
                 holdings.prepared.retain(|prepared| !prepared.has_service_of(&template));
                 self.needs_listing.notify_one();
             }
@@ -163,7 +166,7 @@ impl Keeper {
         let deadline = Instant::now() + AGENT_START_LIMIT;
         let mut attempts = 0;
         let reason = loop {
-            // A packet that comes before the sandbox's network is up gets no answer at all.
+            // A packet that arrives before the sandbox's network is up gets no response at all.
             let dialled = timeout(20 * AGENT_START_PAUSE, dial(&found, None)).await;
             if matches!(dialled, Ok(Ok(_))) {
                 return Ok(found);
@@ -183,11 +186,12 @@ impl Keeper {
         Err(reason.into())
     }
 
-    /// Connects to the agent of a sandbox of this node, once the view has this index.
+    /// Connects to the agent of a sandbox on this node, once the view has reached `index`.
     pub(crate) async fn connect(&self, id: &SandboxId, index: u64) -> Result<Agent, UserError> {
         drop(timeout(AGENT_LIMIT, self.parts.store.reached(index)).await);
         let (found, connections) = {
-            // The view is taken under the lock, so no pass judges a container as recorded by an older one.
+            // Take the view under the lock, so that no reconciliation pass evaluates a recorded container against an
+            // older view.
             let mut holdings = self.holdings();
             let view = self.parts.store.view();
             let now_ms = self.parts.clock.now_ms();
@@ -208,7 +212,7 @@ impl Keeper {
         agent.ok_or_else(|| Unavailable::SilentAgent(id.clone()).into())
     }
 
-    /// Reads the engine's containers into the holdings.
+    /// Lists Docker's containers and updates the inventory.
     pub(crate) async fn list(&self) -> Result<(), UserError> {
         let before = BTreeSet::from_iter(self.holdings().held.keys().cloned());
         let listed = self.parts.machine.list().await?;
@@ -217,7 +221,7 @@ impl Keeper {
         Ok(())
     }
 
-    /// Lets the leftovers without a record go, once a majority has confirmed the view.
+    /// Schedules leftover containers without a record for removal, once a quorum has confirmed the view.
     pub(crate) async fn judge_leftovers(&self) {
         let has_leftovers = self.holdings().leftovers().next().is_some();
         if has_leftovers && self.parts.store.linearizable_view().await.is_ok() {
@@ -235,7 +239,7 @@ impl Keeper {
         self.changed.notify_one();
     }
 
-    /// Begins the removals and the starts that are due.
+    /// Launches the removals and starts that are due.
     pub(crate) fn tend(self: &Arc<Self>) {
         let mut holdings = self.holdings();
         let view = self.parts.store.view();
@@ -260,7 +264,7 @@ impl Keeper {
         }
     }
 
-    /// The templates whose sandboxes may start here.
+    /// Returns the templates whose sandboxes may start on this node.
     fn pooled(&self, view: &View) -> Vec<Template> {
         let node = view.get::<Node>(&self.parts.node.to_string());
         let all = Template::all(view).into_iter();
@@ -285,7 +289,7 @@ impl Keeper {
         let key = template.key();
         let has_failed = self.holdings().failures.contains_key(&key);
         let filled = match template.settings.pool {
-            // Only a start shows that a failure is over.
+            // Only a successful start shows that a failure is resolved.
             0 if has_failed => self.start_and_remove(template.clone()).await.map(drop),
             0 => self.prepare(&template).await,
             _ => self.start(template.clone(), true).await.map(drop),
@@ -307,12 +311,13 @@ impl Keeper {
         }
     }
 
-    /// Why this node cannot start sandboxes, by the keys of their templates.
+    /// Returns why this node cannot start sandboxes, by template key.
     pub(crate) fn failures(&self) -> BTreeMap<String, String> {
         self.holdings().failures.iter().map(|(key, (_, reason, _))| (key.clone(), reason.clone())).collect()
     }
 
-    /// The egresses whose networks must stay; `None` while that is not known, or a container is on its way to one.
+    /// Returns the egress types whose networks must be kept, or `None` while that is unknown or a container is
+    /// starting.
     pub(crate) fn needed_networks(&self) -> Option<BTreeSet<Egress>> {
         let holdings = self.holdings();
         let pooled = self.pooled(&self.parts.store.view()).into_iter().map(|template| template.settings.egress);
@@ -323,7 +328,7 @@ impl Keeper {
         self.holdings().held.len()
     }
 
-    /// Marks the records of the containers that have ended by themselves.
+    /// Returns a transaction that marks the sandboxes whose containers exited on their own as stopped.
     pub(crate) fn report(&self) -> Transaction {
         let holdings = self.holdings();
         let view = self.parts.store.view();
@@ -336,7 +341,7 @@ impl Keeper {
     }
 }
 
-/// Sends nothing before the agent has shown that the address is still that of this container.
+/// Connects to an agent. Sends nothing until the greeting proves that the address still belongs to this container.
 async fn dial(found: &Found, permit: Option<OwnedSemaphorePermit>) -> io::Result<Agent> {
     let address = found.address.ok_or(io::ErrorKind::NotConnected)?;
     let mut agent = Agent::new(TcpStream::connect((address, jaco_sandbox_agent::PORT)).await?, permit);

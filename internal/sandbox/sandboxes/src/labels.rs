@@ -1,6 +1,7 @@
-//! Writes the labels of a sandbox's container, and finds the sandbox again by them. Pure.
+//! Builds the labels of a sandbox container, and recognizes the sandbox from them. Pure.
 //!
-//! A container inherits the labels of its image, so no label counts that the image of a replica could have set.
+//! A container inherits its image's labels, so labels that a replica's image could have set are not trusted on their
+//! own.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -9,7 +10,7 @@ use jaco_types::{LoggedContainer, label};
 
 use crate::machine::{Found, Order};
 
-/// The labels of the container for an order. `keeps_log` says whether its output is stored.
+/// Returns the labels for a new container. `keeps_log` indicates whether its output is stored.
 pub fn labels_of(order: &Order, cluster_id: &str, greeting: &str, keeps_log: bool) -> BTreeMap<&'static str, String> {
     BTreeMap::from([
         (label::CLUSTER_ID, cluster_id.to_owned()),
@@ -23,18 +24,18 @@ pub fn labels_of(order: &Order, cluster_id: &str, greeting: &str, keeps_log: boo
     ])
 }
 
-/// A container as the engine describes it.
+/// A container as Docker reports it.
 #[derive(Debug, Clone, Copy)]
 pub struct Inspected<'a> {
-    /// The engine's id.
+    /// The Docker container ID.
     pub id: &'a str,
-    /// Its labels, with those of its image.
+    /// The container's labels, including those of its image.
     pub labels: &'a BTreeMap<String, String>,
-    /// The start of its last run, milliseconds since the Unix epoch; `None` before the first.
+    /// When the container last started, in milliseconds since the Unix epoch. `None` if it never started.
     pub started_at_ms: Option<u64>,
-    /// Whether its process exists.
+    /// Whether the container's process exists.
     pub is_up: bool,
-    /// Its address. A container that has ended may still have one.
+    /// The container's address. An exited container may still have one.
     pub address: Option<IpAddr>,
 }
 
@@ -43,9 +44,10 @@ impl Inspected<'_> {
         self.labels.get(key).map_or("", String::as_str)
     }
 
-    /// The sandbox of this cluster that the container is. `None` for any other container, which the keeper must not remove.
+    /// Returns the container as a sandbox of this cluster, or `None` for any other container, which the manager must
+    /// not remove.
     pub fn sandbox_of(&self, cluster_id: &str) -> Option<Found> {
-        // The image of a replica can have any label but this one.
+        // A replica's image can forge any label except this one.
         let is_replica = !self.label(label::REPLICA_ID).is_empty();
         if is_replica || self.label(label::CLUSTER_ID) != cluster_id {
             return None;

@@ -1,19 +1,22 @@
-//! Gives owners short-lived containers: sandboxes.
+//! Provides sandboxes: short-lived containers that belong to an owner.
 //!
-//! A sandbox is a container and one record. They come and go in this order:
+//! A sandbox consists of a container and one record, with this lifecycle:
 //!
-//! 1. The node that is asked chooses a node, and that one *offers* a container: of its pool, or a new one. The container has had its
-//!    random id since it was made, and nobody has learnt it.
-//! 2. The asking node writes the record. Its key is one of the owner's few slots, so the limit holds without a lock.
-//! 3. The sandbox's node removes the container when the record is stopped, gone or past its deadline, and an offered one that gets no
-//!    record. It decides by its own view and clock, and needs no leader.
+//! 1. The node that receives the request chooses a node, which *offers* a container, either from its pool or newly
+//!    started. The container gets its random ID when it is created, and that ID has not been revealed to anyone.
+//! 2. The requesting node writes the record. Its key is one of the owner's few slots, so the per-owner limit needs no
+//!    lock.
+//! 3. The sandbox's node removes the container when the record is stopped, deleted or expired. It also removes an
+//!    offered container that never gets a record. It relies on its own view and clock, and needs no leader.
 //! 4. The leader deletes the record after its deadline.
 //!
 //! Invariants:
-//! - a container that was offered never returns to the pool. The pool is only in memory, so after a restart it is made anew;
-//! - the owner's variables reach only the agent, and the tokens never do;
-//! - whatever the agent sends is bounded before it is kept, and is never more than data for the caller;
-//! - nothing is written to the audit log, which sandboxes would soon fill.
+//! - An offered container never returns to the pool. The pool is tracked only in memory, so it is rebuilt after a
+//!   restart.
+//! - The owner's environment variables reach only the agent, and the tokens never do.
+//! - Everything that the agent sends is size-limited before it is buffered, and is only ever treated as data for the
+//!   caller.
+//! - Nothing is written to the audit log, which sandboxes would quickly fill.
 
 mod admission;
 mod agent;
@@ -50,12 +53,12 @@ pub use labels::{Inspected, labels_of};
 pub use machine::{Found, Machine, Order, check_memory};
 pub use template::{Template, failing_templates};
 
-/// The agent: a static program for this architecture.
+/// The agent: a statically linked binary for this architecture.
 pub const AGENT_PROGRAM: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/agent"));
 
 /// The other nodes.
 pub trait Peers: Send + Sync + 'static {
-    /// Has that node answer with [`Sandboxes::offer`].
+    /// Calls [`Sandboxes::offer`] on that node.
     fn offer<'a>(
         &'a self,
         node: &'a Node,
@@ -63,15 +66,15 @@ pub trait Peers: Send + Sync + 'static {
     ) -> BoxFuture<'a, Result<v1::OfferSandboxResponse, UserError>>;
 }
 
-/// What [`Sandboxes`] is built from.
+/// The dependencies of [`Sandboxes`].
 pub struct Parts {
     /// This node.
     pub node: NodeId,
-    /// The store.
+    /// The cluster state.
     pub store: Arc<dyn Store>,
-    /// Time.
+    /// The clock.
     pub clock: Arc<dyn Clock>,
-    /// Seals the tokens.
+    /// Encrypts the tokens.
     pub sealing: Sealing,
     /// The containers of this node.
     pub machine: Arc<dyn Machine>,
@@ -85,12 +88,12 @@ pub struct Sandboxes {
     parts: Arc<Parts>,
     keeper: Arc<keeper::Keeper>,
     admission: admission::Admission,
-    /// Anybody can ask for an unknown id, so one such request at a time asks the leader.
+    /// Anyone can request an unknown ID, so only one such request at a time queries the leader.
     catch_ups: Arc<Semaphore>,
 }
 
 impl Sandboxes {
-    /// Connects the parts. No container ends before [`Sandboxes::run`].
+    /// Creates the service. No container is removed until [`Sandboxes::run`] is called.
     pub fn new(parts: Parts) -> Sandboxes {
         let parts = Arc::new(parts);
         Sandboxes {

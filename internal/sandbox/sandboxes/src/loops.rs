@@ -1,6 +1,7 @@
-//! Runs the loops of a node's sandboxes. Each waits for one thing only, so a missing leader or a slow engine holds up no other.
+//! Runs a node's sandbox control loops. Each loop waits on only one dependency, so a missing leader or a slow Docker
+//! daemon blocks no other loop.
 //!
-//! In a cluster without sandboxes none of them wakes by time, asks the engine or opens a port.
+//! In a cluster without sandboxes, no loop wakes on a timer, calls Docker or opens a port.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,13 +13,14 @@ use tokio::time::sleep;
 
 use crate::{Sandboxes, records, relay};
 
-/// Deadlines, a new leader and the state of a node wake no loop.
+/// The loops must poll, because deadlines, leader changes and node state changes do not wake them.
 const TICK: Duration = Duration::from_millis(500);
-/// The pause after the engine or the port has failed, and between two looks at the networks.
+/// The delay after a Docker or listener failure, and the interval between network checks.
 const SLOW_TICK: Duration = Duration::from_secs(2);
 
 impl Sandboxes {
-    /// Keeps the pools, ends sandboxes, and relays for other nodes. It never returns; containers stay when it is dropped.
+    /// Maintains the pools, terminates sandboxes, and relays connections for other nodes. Never returns. Containers
+    /// keep running when the future is dropped.
     pub async fn run(&self) {
         if !self.parts.machine.has_been_used() {
             let mut watcher = self.parts.store.watch(WatchFrom::Now);
@@ -35,7 +37,7 @@ impl Sandboxes {
         );
     }
 
-    /// Why this node cannot start sandboxes, by the keys of their templates.
+    /// Returns why this node cannot start sandboxes, by template key.
     pub fn failures(&self) -> BTreeMap<String, String> {
         self.keeper.failures()
     }
@@ -48,7 +50,7 @@ impl Sandboxes {
             || specs.any(|spec| spec.sandbox_templates().next().is_some())
     }
 
-    /// Waits for a change of the records, or for `tick` while there are sandboxes or templates.
+    /// Waits for a record change, or for `interval` while there are sandboxes or templates.
     async fn pause(&self, watcher: &mut Watcher, tick: Duration) {
         tokio::select! {
             () = changed(watcher) => {}
@@ -156,6 +158,6 @@ async fn changed(watcher: &mut Watcher) {
             return;
         }
     }
-    // The store has stopped, and the daemon is about to.
+    // The store has stopped, and the daemon is shutting down.
     std::future::pending().await
 }

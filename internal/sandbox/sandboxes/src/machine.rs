@@ -1,4 +1,4 @@
-//! Defines what the keeper needs of its node.
+//! Defines what the container manager needs from its node.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -10,60 +10,61 @@ use jaco_types::{Egress, LoggedContainer, SandboxId, UserError};
 use crate::error::Unavailable;
 use crate::template::Template;
 
-/// No sandbox starts on a node that has less memory available. Limits are not reserved, as most sandboxes use little of theirs.
+/// No sandbox starts on a node with less available memory. Memory limits are not reserved, because most sandboxes use
+/// little of theirs.
 const LEAST_FREE_BYTES: u64 = 256 << 20;
 
 /// A container to start.
 #[derive(Debug, Clone)]
 pub struct Order {
-    /// The id of its sandbox.
+    /// The sandbox ID.
     pub id: SandboxId,
-    /// The number of its user, which no other sandbox of the node has. The kernel counts many things for each user.
+    /// The UID, which is unique among the node's sandboxes, because the kernel enforces many limits per user.
     pub user: u32,
-    /// Its template.
+    /// The sandbox template.
     pub template: Template,
 }
 
-/// The container of a sandbox.
+/// An existing sandbox container.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Found {
-    /// The id of its sandbox.
+    /// The sandbox ID.
     pub id: SandboxId,
-    /// The engine's id.
+    /// The Docker container ID.
     pub container: String,
-    /// What its agent says first. Unlike the id, no owner of another sandbox can know it.
+    /// The agent's first message. Unlike the ID, it cannot be known to the owner of another sandbox.
     pub greeting: String,
-    /// The number of its user.
+    /// The UID.
     pub user: u32,
-    /// Where its agent listens; `None` once it has ended.
+    /// The address on which the agent listens. `None` once the container has exited.
     pub address: Option<IpAddr>,
-    /// Present if its output is stored.
+    /// Set if the container's output is stored.
     pub log: Option<LoggedContainer>,
 }
 
-/// The engine and the network of this node, as far as sandboxes need them.
+/// The Docker and network operations that sandboxes need on this node.
 pub trait Machine: Send + Sync + 'static {
-    /// Whether this node has ever started a sandbox. If not, none can be left from before.
+    /// Returns whether this node has ever started a sandbox. If not, there can be no leftover containers.
     fn has_been_used(&self) -> bool;
-    /// Checks that the engine has the template's runtime, and brings its image.
+    /// Checks that Docker has the template's runtime, and pulls its image.
     fn prepare<'a>(&'a self, template: &'a Template) -> BoxFuture<'a, Result<(), UserError>>;
-    /// Starts a container with the agent, isolated.
+    /// Starts an isolated container that runs the agent.
     fn start<'a>(&'a self, order: &'a Order) -> BoxFuture<'a, Result<Found, UserError>>;
-    /// The last words of a container that has ended; `None` while it runs.
+    /// Returns the last output of an exited container, or `None` while it is running.
     fn why_ended<'a>(&'a self, container: &'a str) -> BoxFuture<'a, Option<String>>;
-    /// Ends and removes a container, after its log is stored.
+    /// Stops and removes a container, after its log has been stored.
     fn remove<'a>(&'a self, found: &'a Found) -> BoxFuture<'a, Result<(), UserError>>;
-    /// The containers of all sandboxes.
+    /// Lists all sandbox containers.
     fn list(&self) -> BoxFuture<'_, Result<Vec<Found>, UserError>>;
-    /// The engine's id of each container that ends from now on. The stream ends when one may have been missed.
+    /// Streams the Docker IDs of containers as they exit. The stream ends when an exit may have been missed.
     fn endings(&self) -> BoxStream<'_, String>;
-    /// Removes the networks that have no container, but those of these egresses.
+    /// Removes the networks without containers, except those of these egress types.
     fn remove_networks<'a>(&'a self, kept: &'a BTreeSet<Egress>) -> BoxFuture<'a, Result<(), UserError>>;
-    /// Takes note of all sandboxes whose output is to be stored.
+    /// Sets the sandboxes whose output is stored.
     fn follow_logs(&self, containers: Vec<LoggedContainer>);
 }
 
-/// Checks that a node has the memory for one more sandbox. A node whose memory cannot be measured passes.
+/// Checks that a node has enough memory for another sandbox. A node whose memory cannot be measured passes.
 ///
 /// # Errors
 /// `sandbox_unavailable`.

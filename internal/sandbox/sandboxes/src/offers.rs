@@ -1,4 +1,4 @@
-//! Finds a node that offers a container, and makes this node's offers.
+//! Finds a node that can offer a container, and makes this node's offers.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,12 +11,12 @@ use crate::Sandboxes;
 use crate::error::{Refusal, Unavailable};
 use crate::template::{NO_NODE, Template};
 
-/// The nodes that are asked for a container of their pool, and the time for each. A node that takes longer may be dead.
+/// How many nodes are asked for a pooled container, and the timeout for each. A slower node may be dead.
 const WARM_NODES: usize = 8;
 const WARM_LIMIT: Duration = Duration::from_secs(2);
-/// The time for a node to start a container, if another is left to ask. It may be pulling the image.
+/// How long a node may take to start a container while other nodes remain to be tried. It may be pulling the image.
 const COLD_LIMIT: Duration = Duration::from_secs(10);
-/// The time for all attempts to start a container. Clients wait for 30 s.
+/// The total timeout for all attempts to start a container. Clients wait for 30 s.
 const START_LIMIT: Duration = Duration::from_secs(25);
 
 const SLOW: &str = "it is slow, or still pulls the image";
@@ -33,7 +33,7 @@ impl Sandboxes {
         })
     }
 
-    /// Asks some nodes for a container of their pool, and then one after the other for a new one.
+    /// Asks several nodes for a pooled container, and then asks one node at a time to start a new one.
     async fn ask_nodes(
         &self,
         template: &Template,
@@ -91,7 +91,7 @@ impl Sandboxes {
         Ok(SandboxId::new(answer?.id).ok())
     }
 
-    /// Gives a container of this node to a node that is about to record it.
+    /// Offers a container on this node to a node that is about to write its record.
     pub async fn offer(&self, request: v1::OfferSandboxRequest) -> Result<v1::OfferSandboxResponse, UserError> {
         let view = self.parts.store.reached(request.index).await.map_err(|error| error.user_error())?;
         let template = Template::at(&view, &request.deployment, request.revision, &request.template);

@@ -1,4 +1,5 @@
-//! Decides about the records of sandboxes: who may reach one, whether another may be made, and when one goes. Pure.
+//! Applies the rules for sandbox records: who may access one, whether another may be created, and when one is deleted.
+//! Pure.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -13,18 +14,18 @@ use sha2::{Digest, Sha256};
 use crate::error::{Refusal, Unavailable};
 use crate::template::Template;
 
-/// Maximum number of records in the cluster. A lookup by id reads all of them.
+/// The maximum number of records in the cluster. A lookup by ID scans all of them.
 const MOST_RECORDS: usize = 5_000;
 const MOST_METADATA_BYTES: usize = 2 * 1024;
 const MOST_VARIABLES_BYTES: usize = 128 * 1024;
-/// Records that the leader deletes in one transaction.
+/// The maximum number of records that the leader deletes in one transaction.
 const DELETIONS_AT_ONCE: usize = 500;
 
 pub(crate) fn by_id<'a>(view: &'a View, id: &str) -> Option<&'a Sandbox> {
     view.list::<Sandbox>().find(|sandbox| sandbox.id.as_str() == id)
 }
 
-/// Whether the sandbox exists for this caller.
+/// Returns whether the sandbox is visible to this caller.
 pub(crate) fn is_visible(sandbox: &Sandbox, by: &Requester, now_ms: u64) -> bool {
     let may_see = by.rights.role != Role::Sandbox || sandbox.owner == by.identity;
     may_see && by.deployments.allows(&sandbox.deployment) && now_ms < sandbox.expires_at_ms
@@ -41,7 +42,8 @@ pub(crate) fn check_runs(sandbox: &Sandbox) -> Result<(), UserError> {
     Err(Unavailable::Stopped { id: sandbox.id.clone(), reason: reason.clone() }.into())
 }
 
-/// Checks a request as far as no other sandbox matters. Returns the owner, and the life in milliseconds.
+/// Validates the parts of a request that do not depend on other sandboxes. Returns the owner, and the TTL in
+/// milliseconds.
 pub(crate) fn check_request(
     request: &v1::CreateSandboxRequest,
     template: &Template,
@@ -66,7 +68,8 @@ pub(crate) fn check_request(
     Ok((owner(&request.owner, by)?, ttl_ms))
 }
 
-/// `None` for a request without an idempotency key. One that asks for another isolation is another request, whatever its key.
+/// Returns `None` for a request without an idempotency key. Requests with different isolation settings hash
+/// differently, even with the same key.
 pub(crate) fn request_hash(request: &v1::CreateSandboxRequest, by: &Requester) -> Option<u64> {
     if request.idempotency_key.is_empty() {
         return None;
@@ -78,7 +81,8 @@ pub(crate) fn request_hash(request: &v1::CreateSandboxRequest, by: &Requester) -
     digest.first_chunk().copied().map(u64::from_be_bytes)
 }
 
-/// The running sandbox that an earlier copy of a request has made, among those whose keys have this prefix.
+/// Returns the running sandbox that an earlier attempt of the same request created, among the records with this key
+/// prefix.
 pub(crate) fn made_by_request<'a>(
     view: &'a View,
     prefix: &'a str,
@@ -107,11 +111,11 @@ fn check_life(ttl_ms: u64, whole_ms: u64, settings: &SandboxTemplate) -> Result<
     Err(Refusal::InvalidLife { longest: Duration::from_millis(settings.max_ttl_ms) })
 }
 
-/// The slots that a further sandbox of this owner may take; never none.
+/// Returns the slots that this owner's next sandbox may use. The list is never empty.
 pub(crate) fn free_slots(view: &View, template: &Template, owner: &str, now_ms: u64) -> Result<Vec<u32>, Refusal> {
     let prefix = Sandbox::prefix_of(&template.deployment, &template.name, owner);
     let limit = template.settings.max_per_owner;
-    // After the limit was lowered, some have slots above it.
+    // After the limit is lowered, some sandboxes have slots above it.
     let live = view.list_prefix::<Sandbox>(&prefix).filter(|sandbox| sandbox.is_live(now_ms)).count();
     let room = (limit as usize).saturating_sub(live);
     if room == 0 {
@@ -131,10 +135,12 @@ pub(crate) fn free_slots(view: &View, template: &Template, owner: &str, now_ms: 
     Ok(empty.chain(ended).take(room).collect())
 }
 
-/// Chooses the slot of a new sandbox. That of an ended one comes only if no other is free, as its record leads to its log.
+/// Chooses the slot for a new sandbox. A terminated sandbox's slot is used only if no other is free, because its record
+/// is needed to find its log.
 ///
-/// A search that begins at random keeps creations out of each other's way. Copies of one request begin at the same slot, and the
-/// transaction checks each slot that the search has passed. So of two copies at the same moment one fails, and then finds the other's record.
+/// Starting the search at a random slot keeps concurrent creations from conflicting. Retries of one request start at
+/// the same slot, and the transaction checks every slot that the search skipped. Of two concurrent retries, one
+/// therefore fails and then finds the other's record.
 pub(crate) fn choose_slot(
     transaction: &mut Transaction,
     view: &View,
@@ -161,7 +167,7 @@ pub(crate) fn choose_slot(
     Ok(search.into_iter().find(|slot| free.contains(slot)).unwrap_or(first))
 }
 
-/// The sandbox with a deadline that is `ttl_ms` from now.
+/// Returns the sandbox with its deadline set to `ttl_ms` from now.
 pub(crate) fn extended(
     view: &View,
     sandbox: &Sandbox,
@@ -172,7 +178,7 @@ pub(crate) fn extended(
     let settings = settings_of(view, sandbox).unwrap_or_default();
     let wanted_ms = now_ms.saturating_add(request.ttl_ms);
     let expires_at_ms = if request.never_shortens {
-        // Such a caller only wants to connect, which must be possible until the end.
+        // Such a caller only wants to connect, which must work until the sandbox expires.
         wanted_ms.min(sandbox.created_at_ms.saturating_add(settings.max_ttl_ms)).max(sandbox.expires_at_ms)
     } else {
         check_life(request.ttl_ms, wanted_ms.saturating_sub(sandbox.created_at_ms), &settings)?;
@@ -181,7 +187,8 @@ pub(crate) fn extended(
     Ok(Sandbox { expires_at_ms, ..sandbox.clone() })
 }
 
-/// Those with which it began; those of the active revision once its own is no longer kept.
+/// Returns the settings that the sandbox started with, or those of the active revision if its own revision is no longer
+/// retained.
 pub(crate) fn settings_of(view: &View, sandbox: &Sandbox) -> Option<SandboxTemplate> {
     let spec = view.spec(&sandbox.deployment, sandbox.revision).or_else(|| view.active_spec(&sandbox.deployment))?;
     spec.services.get(&sandbox.template)?.sandbox.as_deref().cloned()
@@ -192,13 +199,14 @@ pub(crate) fn put(transaction: &mut Transaction, view: &View, sandbox: Sandbox) 
     transaction.check_unchanged::<Sandbox>(sandbox.key(), view.version::<Sandbox>(&sandbox.key())).put(sandbox);
 }
 
-/// Deletes it in the same way.
+/// Deletes the record, unless its key has changed since this view.
 pub(crate) fn delete(transaction: &mut Transaction, view: &View, sandbox: &Sandbox) {
     transaction.check_unchanged::<Sandbox>(sandbox.key(), view.version::<Sandbox>(&sandbox.key()));
     transaction.delete::<Sandbox>(sandbox.key());
 }
 
-/// The leader's deletion of the records that have expired, or have lost their deployment, their node or their creator.
+/// Returns the leader's transaction that deletes the records that have expired, or whose deployment, node or creator is
+/// gone.
 pub(crate) fn expire(view: &View, term: u64, now_ms: u64) -> Option<Transaction> {
     let is_over = |sandbox: &&Sandbox| {
         let has_expired = now_ms >= sandbox.expires_at_ms;

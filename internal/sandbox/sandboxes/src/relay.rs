@@ -1,7 +1,7 @@
-//! Carries connections to agents between nodes, through the mesh.
+//! Relays agent connections between nodes through the mesh.
 //!
-//! Each has a TCP connection of its own, so one that stalls holds up no other, and none shares anything with consensus. The firewall lets
-//! only nodes reach a mesh address.
+//! Each relay uses its own TCP connection, so a stalled one blocks no other, and none shares resources with consensus
+//! traffic. The firewall allows only nodes to reach a mesh address.
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -50,7 +50,7 @@ pub(crate) async fn connect(view: &View, sandbox: &Sandbox) -> Result<Agent, Use
     }
 }
 
-/// The device of the mesh may come later, or be made anew.
+/// Uses `IP_FREEBIND`, because the mesh device may be created later, or recreated.
 pub(crate) fn listen(address: Ipv4Addr) -> io::Result<TcpListener> {
     let socket = TcpSocket::new_v4()?;
     socket.set_reuseaddr(true)?;
@@ -59,7 +59,7 @@ pub(crate) fn listen(address: Ipv4Addr) -> io::Result<TcpListener> {
     socket.listen(1024)
 }
 
-/// Returns only with an error of the listener.
+/// Returns only on a listener error.
 pub(crate) async fn serve(listener: TcpListener, keeper: &Arc<Keeper>) -> io::Result<()> {
     let mut relays = JoinSet::new();
     loop {
@@ -82,7 +82,7 @@ async fn relay(mut node: Agent, keeper: Arc<Keeper>) -> Option<()> {
     node.send(&Reply::Done).await.ok()?;
     let ((mut from_node, mut to_node), (mut from_agent, mut to_agent)) =
         (tokio::io::split(node), tokio::io::split(agent));
-    // The agent may keep a connection open for as long as a process runs, so the end of either direction ends both.
+    // The agent may keep a connection open for as long as a process runs, so closing either direction closes both.
     tokio::select! {
         _ = tokio::io::copy(&mut from_node, &mut to_agent) => None,
         _ = tokio::io::copy(&mut from_agent, &mut to_node) => None,

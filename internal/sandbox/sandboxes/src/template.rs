@@ -1,4 +1,4 @@
-//! Finds templates, and the nodes on which their sandboxes may start. Pure.
+//! Finds sandbox templates, and the nodes on which their sandboxes may start. Pure.
 
 use std::collections::BTreeMap;
 
@@ -11,18 +11,18 @@ use jaco_types::{
 
 use crate::error::Refusal;
 
-/// A template as one revision has it.
+/// A sandbox template as defined in one revision.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Template {
-    /// Its deployment.
+    /// The deployment.
     pub deployment: DeploymentName,
-    /// Its name, which is that of its service.
+    /// The template name, which is also its service name.
     pub name: ServiceName,
     /// The revision.
     pub revision: u64,
-    /// The hash of its service.
+    /// The hash of the service spec.
     pub hash: SpecHash,
-    /// Its settings.
+    /// The template settings.
     pub settings: SandboxTemplate,
 }
 
@@ -34,7 +34,7 @@ impl Template {
         Some(Template { deployment, name: name.clone(), revision, hash: service.hash(), settings })
     }
 
-    /// Those of all active revisions.
+    /// Returns the templates of all active revisions.
     pub(crate) fn all(view: &View) -> Vec<Template> {
         let mut all = Vec::new();
         for Deployment { name: deployment, active_revision, .. } in view.list::<Deployment>() {
@@ -47,7 +47,7 @@ impl Template {
         all
     }
 
-    /// The template that a caller means. An empty `deployment` or `name` stands for any.
+    /// Finds the template that a caller specified. An empty `deployment` or `name` matches any.
     pub(crate) fn find(
         view: &View,
         limit: &DeploymentLimit,
@@ -67,7 +67,7 @@ impl Template {
         }
     }
 
-    /// `<deployment>/<name>`
+    /// Returns `<deployment>/<name>`.
     pub fn key(&self) -> String {
         format!("{}/{}", self.deployment, self.name)
     }
@@ -80,7 +80,7 @@ impl Template {
         self.service(view).is_none_or(|service| service.stopped.is_some())
     }
 
-    /// Whether a container of one serves as a container of the other, whatever their revisions and counts.
+    /// Returns whether the two templates' containers are interchangeable, ignoring revisions, counts and TTLs.
     pub(crate) fn is_like(&self, other: &Template) -> bool {
         let of_container = |template: &Template| SandboxTemplate {
             pool: 0,
@@ -92,7 +92,7 @@ impl Template {
         self.has_service_of(other) && of_container(self) == of_container(other)
     }
 
-    /// Whether both have the same image and runtime.
+    /// Returns whether both templates have the same image and runtime.
     pub(crate) fn has_service_of(&self, other: &Template) -> bool {
         (&self.deployment, &self.name, &self.hash) == (&other.deployment, &other.name, &other.hash)
             && self.settings.runtime == other.settings.runtime
@@ -106,7 +106,8 @@ impl Template {
         is_ready && takes_work && fits && !self.is_stopped(view)
     }
 
-    /// The nodes to ask for a sandbox: healthy ones first, then that with the fewest, and of equal ones `own`.
+    /// Returns the nodes to try, in order: healthy nodes first, then those with the fewest sandboxes, with `own`
+    /// winning ties.
     pub(crate) fn nodes<'a>(&self, view: &'a View, own: NodeId) -> Vec<&'a Node> {
         let mut nodes = Vec::from_iter(view.list::<Node>().filter(|node| self.may_start_on(view, node)));
         nodes.sort_by_cached_key(|node| {
@@ -118,7 +119,8 @@ impl Template {
     }
 }
 
-/// The templates of which no node can start a sandbox, each with a reason. A node that has not answered may be able to.
+/// Returns the templates that no node can start, each with a reason. A node that has not reported is assumed to be able
+/// to start them.
 pub fn failing_templates(view: &View, vitals: &BTreeMap<NodeId, v1::Vitals>) -> Vec<(Template, String)> {
     let reason = |template: &Template| {
         let nodes = view.list::<Node>().filter(|node| template.may_start_on(view, node));

@@ -1,4 +1,4 @@
-//! Filters a list of sandboxes by the parameters of E2B's call, and cuts it into pages. Pure.
+//! Filters a sandbox list by the parameters of the E2B call, and paginates it. Pure.
 
 use std::collections::BTreeMap;
 
@@ -10,12 +10,12 @@ use crate::answer::Refusal;
 
 const MOST_IN_PAGE: usize = 100;
 
-/// `sandboxes` has the newest first. Returns the page, and the token of the next.
+/// Returns the page and the token for the next page. `sandboxes` must be sorted newest first.
 pub(super) fn page(
     mut sandboxes: Vec<v1::Sandbox>,
     query: &BTreeMap<String, String>,
 ) -> Result<(Vec<v1::Sandbox>, Option<String>), Refusal> {
-    // It sorts as the list does, and holds also when that sandbox is gone.
+    // The token sorts in list order, and stays valid after its sandbox is gone.
     let token = |sandbox: &v1::Sandbox| format!("{:020}{}", sandbox.created_at_ms, sandbox.id);
     let is_ascending = query.get("order").is_some_and(|order| order == "asc");
     let mut limit = MOST_IN_PAGE;
@@ -35,7 +35,7 @@ pub(super) fn page(
                 sandboxes.retain(|sandbox| sandbox.created_at_ms.cast_signed() >= after_ms);
             }
             "metadata" => {
-                // The clients encode each name and value once more.
+                // Clients percent-encode each name and value a second time.
                 let decoded = |text: &str| percent_decode_str(text).decode_utf8_lossy().into_owned();
                 for (key, wanted) in form_urlencoded::parse(value.as_bytes()) {
                     sandboxes.retain(|sandbox| sandbox.metadata.get(&decoded(&key)) == Some(&decoded(&wanted)));

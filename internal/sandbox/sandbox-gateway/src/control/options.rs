@@ -1,4 +1,4 @@
-//! Reads the options of E2B's calls. Pure. One that JACO cannot honour is refused, unless its value asks for nothing.
+//! Parses the options of E2B calls. Pure. An option that JACO cannot honor is rejected, unless its value has no effect.
 
 use jaco_proto::v1;
 use serde::de::DeserializeOwned;
@@ -16,10 +16,10 @@ pub(super) fn create(fields: Map<String, Value>) -> Result<v1::CreateSandboxRequ
             "timeout" => request.ttl_ms = Some(read::<u64>(&name, value)?.saturating_mul(1000)),
             "metadata" => request.metadata = read(&name, value)?,
             "envVars" => request.variables = Some(v1::SandboxVariables { values: read(&name, value)? }),
-            // SDKs send `true` by default, so it cannot open more than the template does.
+            // The SDKs send `true` by default, so it cannot allow more than the template does.
             "allow_internet_access" => request.is_offline |= !read::<bool>(&name, value)?,
             "network" => network(read(&name, value)?, &mut request)?,
-            // Commands and files always need the token, and the other has no effect without `autoPause`.
+            // Commands and files always require the token, and `autoPauseMemory` has no effect without `autoPause`.
             "secure" | "autoPauseMemory" => {}
             "autoPause" | "autoResume" | "pausedRetentionSeconds" => check_off(&name, &value, NO_PAUSE)?,
             "cpuCount" | "memoryMB" => check_off(&name, &value, "set `cpus` and `memory` in the template")?,
@@ -46,10 +46,10 @@ fn network(fields: Map<String, Value>, request: &mut v1::CreateSandboxRequest) -
     Ok(())
 }
 
-/// The time of `timeout` and `connect`, in milliseconds.
+/// Returns the timeout of a `timeout` or `connect` call, in milliseconds.
 pub(super) fn timeout(mut fields: Map<String, Value>) -> Result<Option<u64>, Refusal> {
     let seconds: Option<u64> = read("timeout", fields.remove("timeout").unwrap_or_default())?;
-    // `true` asks for the memory of a paused sandbox, which a running one has.
+    // `true` requests the memory of a paused sandbox, which a running sandbox already has.
     fields.retain(|name, value| !value.is_null() && (name != "memory" || *value != true));
     match fields.keys().next() {
         Some(name) => Err(unknown(name)),
@@ -57,7 +57,7 @@ pub(super) fn timeout(mut fields: Map<String, Value>) -> Result<Option<u64>, Ref
     }
 }
 
-/// The error of the library would repeat the value, which may be a secret.
+/// The library's error would include the value, which may be a secret.
 fn read<T: DeserializeOwned>(name: &str, value: Value) -> Result<T, Refusal> {
     serde_json::from_value(value).map_err(|_| Refusal::invalid(format!("`{name}` has a value of the wrong type")))
 }

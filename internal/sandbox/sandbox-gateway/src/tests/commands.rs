@@ -1,4 +1,4 @@
-//! Commands, and the streams of Connect.
+//! Tests commands and Connect streams.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;

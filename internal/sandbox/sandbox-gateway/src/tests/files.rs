@@ -1,4 +1,4 @@
-//! Uploads, downloads, and the calls about files.
+//! Tests uploads, downloads and file system calls.
 
 use std::io::Write;
 

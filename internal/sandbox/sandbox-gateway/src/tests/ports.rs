@@ -1,4 +1,4 @@
-//! The URLs of ports. The test itself is the program in the sandbox.
+//! Tests port URLs. The test itself acts as the application in the sandbox.
 
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 
@@ -20,7 +20,7 @@ async fn read_head(stream: &mut BufReader<TcpStream>) -> String {
     head
 }
 
-/// Answers one request, and returns its head and its connection.
+/// Responds to one request, and returns the request head and the connection.
 async fn answer_once(listener: &TcpListener, answer: &str) -> (String, BufReader<TcpStream>) {
     let mut stream = BufReader::new(listener.accept().await.unwrap().0);
     let head = read_head(&mut stream).await;
@@ -49,7 +49,7 @@ async fn the_program_of_a_private_sandbox_gets_only_requests_with_the_token_and_
 async fn a_browser_gets_a_page_that_reloads_until_the_program_listens_and_not_after_the_end() {
     let scene = Scene::start().await;
     let sandbox = scene.create(false).await;
-    // No program listens on this port.
+    // Nothing listens on this port.
     let host = format!("1-{}.boxes.test", sandbox.id);
     let page = scene.send(&host, "GET /", &[BROWSER], "").await;
     assert!(page.status == 502 && page.text().contains("Starting") && page.text().contains("refresh"));

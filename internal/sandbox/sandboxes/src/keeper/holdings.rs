@@ -1,4 +1,4 @@
-//! Keeps the books of a node's containers, and decides which to remove and which to start. Pure.
+//! Tracks a node's sandbox containers, and decides which to remove and which to start. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -12,30 +12,30 @@ use crate::error::Unavailable;
 use crate::machine::{Found, Order};
 use crate::template::Template;
 
-/// Maximum number of containers of sandboxes on a node, with those of the pools.
+/// The maximum number of sandbox containers on a node, including pooled containers.
 const MOST_CONTAINERS: u32 = 500;
-/// The first number of a user: above those that systems hand out, and below the ranges for user namespaces.
+/// The first sandbox UID: above those that systems assign, and below the ranges for user namespaces.
 const FIRST_USER: u32 = 70_000;
-/// Connections to one agent at once.
+/// The maximum number of concurrent connections to one agent.
 pub(super) const MOST_CONNECTIONS: usize = 128;
-/// How long an offered container waits for its record. The asking node has given up by then.
+/// How long an offered container waits for its record. The requesting node has timed out by then.
 const OFFER_LIFE: Duration = Duration::from_secs(60);
-/// The same for a leftover, from the moment at which the view was current.
+/// How long a leftover container waits for its record, from the moment the view is known to be current.
 const LEFTOVER_LIFE: Duration = Duration::from_secs(3);
-/// The pause after a template has failed.
+/// The delay before retrying a template that failed.
 const FAILURE_PAUSE: Duration = Duration::from_secs(10);
-/// Containers that start at once for the pools.
+/// The maximum number of concurrent starts to fill a pool.
 const FILLS_AT_ONCE: usize = 2;
 
-/// What a container is there for. It only ever moves down this list.
+/// The purpose of a container. It only ever moves down this list.
 #[derive(Debug, Clone)]
 pub(super) enum Purpose {
     Pool(Template),
-    /// An earlier run of the daemon has started it, and the view may be too old to have its record.
+    /// An earlier run of the daemon started the container, and the view may be too old to include its record.
     Leftover,
-    /// It waits for its record until this time of the monotonic clock.
+    /// The container waits for its record until this time on the monotonic clock.
     Offered(Duration),
-    /// Its record has been seen.
+    /// The container's record has been seen.
     Recorded,
     Removal,
 }
@@ -51,9 +51,9 @@ pub(super) struct Held {
     pub(super) found: Found,
     pub(super) purpose: Purpose,
     pub(super) connections: Arc<Semaphore>,
-    /// Whether the engine is removing it.
+    /// Whether Docker is removing the container.
     pub(super) is_going: bool,
-    /// Only then is its output stored.
+    /// Whether the container has ever had a record. Only then is its output stored.
     pub(super) has_had_record: bool,
 }
 
@@ -62,13 +62,13 @@ pub(super) struct Holdings {
     pub(super) held: BTreeMap<SandboxId, Held>,
     /// Containers that are being started.
     pub(super) starting: BTreeMap<SandboxId, Order>,
-    /// The keys of the templates for whose pools something is under way, once for each container.
+    /// The keys of the templates whose pools are being filled, once per container.
     pub(super) filling: Vec<String>,
-    /// The templates whose images are here.
+    /// The templates whose images are present on this node.
     pub(super) prepared: Vec<Template>,
-    /// By key: the template as it has failed, why, and when.
+    /// The failed templates, by key, each with the reason and the time of the failure.
     pub(super) failures: BTreeMap<String, (Template, String, Duration)>,
-    /// Whether the engine has listed its containers. Until then `held` says nothing.
+    /// Whether Docker's containers have been listed. Until then, `tracked` is incomplete.
     pub(super) is_listed: bool,
 }
 
@@ -79,7 +79,7 @@ impl Holdings {
             .insert(found.id.clone(), Held { found, purpose, connections, is_going: false, has_had_record: false });
     }
 
-    /// Takes in a listing of the engine. `before` were held when it began.
+    /// Applies a container listing from Docker. `before` holds the containers that were tracked when the listing began.
     pub(super) fn take_listing(&mut self, listed: Vec<Found>, before: &BTreeSet<SandboxId>) {
         for (id, held) in self.held.iter_mut().filter(|(id, _)| before.contains(*id)) {
             if !listed.iter().any(|found| found.id == *id && found.address.is_some()) {
@@ -98,12 +98,13 @@ impl Holdings {
         self.held.values_mut().filter(|held| matches!(held.purpose, Purpose::Leftover))
     }
 
-    /// The view is current. One of them may have been offered just before the restart, with its record on the way.
+    /// Call this once the view is current. A leftover may have been offered just before the restart, with its record
+    /// still being written.
     pub(super) fn limit_leftovers(&mut self, now: Duration) {
         self.leftovers().for_each(|held| held.purpose = Purpose::Offered(now + LEFTOVER_LIFE));
     }
 
-    /// Reserves a user for a new container.
+    /// Reserves a UID for a new container.
     pub(super) fn order(&mut self, id: SandboxId, template: Template) -> Result<Order, UserError> {
         let held = self.held.values().map(|held| held.found.user);
         let taken = BTreeSet::from_iter(held.chain(self.starting.values().map(|order| order.user)));
@@ -115,14 +116,14 @@ impl Holdings {
         Ok(order)
     }
 
-    /// Takes a container out of the pool for good.
+    /// Permanently takes a container out of the pool.
     pub(super) fn take_warm(&mut self, template: &Template, now: Duration) -> Option<Found> {
         let held = self.held.values_mut().find(|held| held.is_warm_for(template))?;
         held.purpose = Purpose::offered_at(now);
         Some(held.found.clone())
     }
 
-    /// The containers to remove now. `pooled` are the templates for which this node keeps a pool.
+    /// Returns the containers to remove. `pooled` lists the templates for which this node keeps a pool.
     pub(super) fn removals(
         &mut self,
         view: &View,
@@ -157,7 +158,7 @@ impl Holdings {
         removals
     }
 
-    /// The templates for which to do something now: to bring the image, and to start a container if the pool lacks one.
+    /// Returns the templates that need work: an image pull, and a container start if the pool is not full.
     pub(super) fn fills(&mut self, pooled: &[Template], now: Duration) -> Vec<Template> {
         self.prepared.retain(|prepared| pooled.iter().any(|template| template.has_service_of(prepared)));
         self.failures.retain(|_, (failed, ..)| pooled.iter().any(|template| template.is_like(failed)));
@@ -170,7 +171,7 @@ impl Holdings {
             }
             let warm = self.held.values().filter(|held| held.is_warm_for(template)).count();
             let lacking = (template.settings.pool as usize).saturating_sub(warm);
-            // One attempt shows whether it works at all.
+            // A single attempt shows whether the template works at all.
             let wanted = if self.is_prepared(template) && failure.is_none() { lacking.min(FILLS_AT_ONCE) } else { 1 };
             for _ in self.filling.iter().filter(|other| **other == key).count()..wanted {
                 self.filling.push(key.clone());
@@ -184,7 +185,7 @@ impl Holdings {
         self.prepared.iter().any(|prepared| prepared.has_service_of(template))
     }
 
-    /// The records that say that a sandbox runs here, although its container is gone.
+    /// Returns the records of sandboxes that should be running here, but whose container is gone.
     pub(super) fn lost<'a>(&self, view: &'a View, node: NodeId, now_ms: u64) -> Vec<&'a Sandbox> {
         let runs = |id: &SandboxId| self.held.get(id).is_some_and(|held: &Held| held.found.address.is_some());
         let is_lost = |record: &&Sandbox| self.is_listed && record.is_live(now_ms) && !runs(&record.id);

@@ -1,4 +1,4 @@
-//! The real agent, and the daemon's side of one that lies.
+//! Tests the real agent, and how the daemon handles a malicious one.
 
 use std::time::Duration;
 
@@ -218,7 +218,7 @@ async fn an_agent_that_lies_gets_no_memory_and_no_terminal() {
         liar.write_all(bytes).await.unwrap();
         tokio::time::timeout(Duration::from_secs(20), agent.reply()).await.unwrap()
     };
-    // A frame of 4 GiB; one whose list claims as many items; an unknown message; an empty frame.
+    // A 4 GiB frame, a frame whose list claims as many items, an unknown message, and an empty frame.
     for bytes in [&[255; 4][..], &[0, 0, 0, 9, 6, 0, 0, 0, 1, 255, 255, 255, 255], &[0, 0, 0, 1, 99], &[0; 4]] {
         assert!(matches!(reply_to(bytes).await, Err(AgentError::Broken(_))), "{bytes:?}");
     }

@@ -1,4 +1,4 @@
-//! The records and the containers of sandboxes, from the pool to their end.
+//! Tests the lifecycle of sandbox records and containers, from the pool to termination.
 
 use std::time::Duration;
 
@@ -39,7 +39,7 @@ async fn a_used_container_never_returns_to_the_pool_even_after_a_restart() {
     assert_eq!(rig.create("ann").await.unwrap(), warm);
     let second = rig.until_held(2).await.into_iter().find(|id| *id != warm).unwrap();
 
-    // It has got an owner's variables, and then no record.
+    // The container receives an owner's environment variables, but never gets a record.
     rig.store.fail_next(ProposeError::NoLeader);
     assert_eq!(rig.create("ben").await.unwrap_err().code, ErrorCode::NoLeader);
     let before_restart = rig.until_held(3).await;
@@ -60,7 +60,7 @@ async fn a_leftover_without_a_record_goes_soon_after_the_view_is_confirmed() {
     let mut rig = Rig::new(with_pool(0));
     let id = rig.create("ann").await.unwrap();
     let key = rig.sandboxes.find(&id, &owner("ann")).await.unwrap().key();
-    // No loop of the first daemon runs between these two lines.
+    // No control loop of the first daemon runs between these two lines.
     rig.store.write(|transaction| _ = transaction.delete::<jaco_types::Sandbox>(&key)).unwrap();
     rig.restart();
     let began = rig.store.clock.monotonic();
@@ -207,7 +207,7 @@ async fn a_restarted_node_keeps_a_container_without_a_record_until_its_view_is_c
     let mut rig = Rig::new(with_pool(0));
     let id = rig.create("ann").await.unwrap();
     let key = rig.sandboxes.find(&id, &owner("ann")).await.unwrap().key();
-    // The view after the restart is from before the record, and no majority answers.
+    // The view after the restart predates the record, and there is no quorum.
     rig.store.write(|transaction| _ = transaction.delete::<jaco_types::Sandbox>(&key)).unwrap();
     rig.store.stop();
     rig.restart();

@@ -1,4 +1,4 @@
-//! One node with a [`FakeMachine`], and a deployment with one template.
+//! Sets up one node with a [`FakeMachine`], and a deployment with one template.
 
 use std::sync::Arc;
 
@@ -44,7 +44,7 @@ impl Rig {
             .unwrap();
     }
 
-    /// A new daemon, which knows only the store and the containers.
+    /// Starts a new daemon, which knows only the cluster state and the containers.
     pub(super) fn restart(&mut self) {
         self.running = JoinSet::new();
         self.sandboxes = daemon(self.store.store.clone(), self.store.clock.clone(), &self.machine, &self.sealing);
@@ -68,7 +68,7 @@ impl Rig {
         eventually("the container is removed", async || !self.machine.containers().contains_key(id)).await;
     }
 
-    /// Waits until the keeper holds this many containers, and returns their ids.
+    /// Waits until the manager tracks this many containers, and returns their IDs.
     pub(super) async fn until_held(&self, count: usize) -> Vec<String> {
         let is_held = || self.sandboxes.keeper.container_count() == count && self.machine.containers().len() == count;
         eventually("the containers are held", async || is_held()).await;
