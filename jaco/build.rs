@@ -1,6 +1,7 @@
-//! Passes the commit and the time of the build to the program, as `JACO_COMMIT` and `JACO_BUILT_AT`.
+//! Passes the commit and the build time to the binary as `JACO_COMMIT` and `JACO_BUILT_AT`.
 //!
-//! A package build sets `JACO_COMMIT` and `SOURCE_DATE_EPOCH`. Otherwise git names the commit; without git it is `unknown`.
+//! A package build sets `JACO_COMMIT` and `SOURCE_DATE_EPOCH`. Otherwise, the commit comes from git, or is `unknown`
+//! without git.
 
 use std::path::Path;
 use std::process::Command;

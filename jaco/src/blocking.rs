@@ -1,9 +1,9 @@
-//! Runs blocking work beside the asynchronous code.
+//! Runs blocking work without stalling the async runtime.
 
 use jaco_types::UserError;
 use tokio::sync::oneshot;
 
-/// Runs blocking work in a thread that does not keep the program from ending.
+/// Runs blocking work in a detached thread, which does not prevent the process from exiting.
 pub fn in_thread<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> impl Future<Output = Result<T, UserError>> {

@@ -1,4 +1,4 @@
-//! Builds a gzip tar archive in memory, with all files below one folder.
+//! Builds a gzipped tar archive in memory, with all files under one top-level directory.
 
 use std::io;
 
@@ -8,7 +8,7 @@ use jaco_types::UserError;
 use serde::Serialize;
 use tar::{Builder, Header};
 
-/// An archive that is being built.
+/// An archive under construction.
 pub struct Bundle {
     folder: String,
     archive: Builder<GzEncoder<Vec<u8>>>,
@@ -16,14 +16,14 @@ pub struct Bundle {
 }
 
 impl Bundle {
-    /// An empty archive whose files will be below `folder`. Their modification time is
-    /// `modified`, seconds since the Unix epoch.
+    /// Creates an empty archive whose files are stored under `folder`. `modified` is their modification time, in
+    /// seconds since the Unix epoch.
     pub fn new(folder: &str, modified: u64) -> Self {
         let archive = Builder::new(GzEncoder::new(Vec::new(), Compression::default()));
         Bundle { folder: folder.to_owned(), archive, modified }
     }
 
-    /// Adds a file. Other nodes name some of the files, so the path is cleaned and never leads out of the folder.
+    /// Adds a file. Some file names come from other nodes, so the path is sanitized to prevent path traversal.
     pub fn add(&mut self, path: &str, data: &[u8]) -> Result<(), UserError> {
         let safe: Vec<String> = path.split('/').map(clean).filter(|part| !part.is_empty()).collect();
         let mut header = Header::new_gnu();

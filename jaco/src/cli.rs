@@ -1,4 +1,4 @@
-//! Parses the command line, and explains what is wrong with an invalid one.
+//! Parses the command line and explains usage errors.
 
 mod advice;
 mod options;
@@ -23,7 +23,7 @@ use crate::global::Global;
 use crate::names;
 use crate::terminal::{Screen, stderr_screen, stdout_screen};
 
-/// Runs containers on a cluster of machines, as compose files say.
+/// Run Docker Compose projects on a cluster.
 #[derive(Debug, Parser)]
 #[command(name = "jaco", version = VERSION, propagate_version = false)]
 pub struct Cli {
@@ -33,149 +33,149 @@ pub struct Cli {
     pub command: Command,
 }
 
-/// The commands.
+/// The top-level commands.
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Make a cluster, and see it as a whole.
+    /// Create and manage the cluster.
     #[command(subcommand)]
     Cluster(cluster::Command),
-    /// Nodes and their daemons.
+    /// Manage nodes and their daemons.
     #[command(subcommand)]
     Node(node::Command),
-    /// Certificates of domains: automatic, internal, or your own.
+    /// Manage automatic, internal and custom TLS certificates.
     #[command(subcommand, alias = "cert")]
     Certificate(certificate::Command),
-    /// Networks, their subnets and addresses.
+    /// Manage networks, subnets and addresses.
     #[command(subcommand)]
     Network(network::Command),
-    /// Why a replica is on its node, on none, or out of reach.
+    /// Explain a replica's placement or a blocked connection.
     Explain(explain::Arguments),
-    /// Follow, pause, resume or abort a change of containers.
+    /// Watch, pause, resume or abort a rolling update.
     #[command(subcommand)]
     Rollout(rollout::Command),
-    /// Migrations and scheduled jobs: their runs and logs.
+    /// List and run migrations and scheduled jobs; show their logs.
     #[command(subcommand, alias = "jobs")]
     Job(job::Command),
-    /// Operators: their tokens and client certificates.
+    /// Manage operator tokens and client certificates.
     #[command(subcommand)]
     Token(token::Command),
-    /// Your identity, its role and its deployments.
+    /// Show your identity, role and deployment scope.
     Whoami,
-    /// Remote clusters by name, in the clusters file.
+    /// Manage contexts: named connections to remote clusters.
     #[command(subcommand)]
     Context(context::Command),
-    /// Deploy a compose file, or what has changed in it.
+    /// Create or update a deployment from a compose file.
     #[command(alias = "up")]
     Apply(apply::Arguments),
-    /// Deployments, replicas and routes at a glance.
+    /// Show an overview of deployments, replicas and routes.
     Status(status::Arguments),
     /// Open the dashboard in a browser.
     #[command(alias = "dashboard")]
     Ui(ui::Arguments),
-    /// One kind of thing in detail: deployments, replicas, routes.
+    /// Show details of deployments, replicas or routes.
     #[command(subcommand)]
     Get(get::Command),
-    /// Deployments; the same as `get deployments`.
+    /// List deployments (alias for `get deployments`).
     #[command(hide = true)]
     Ls,
-    /// Replicas; the same as `get replicas`.
+    /// List replicas (alias for `get replicas`).
     #[command(hide = true)]
     Ps(ps::Arguments),
-    /// The stored revisions of a deployment.
+    /// List the stored revisions of a deployment.
     History(history::Arguments),
-    /// Go back to a stored revision.
+    /// Roll back to a stored revision.
     Rollback(rollback::Arguments),
     /// Change the number of replicas.
     Scale(services::ScaleArguments),
-    /// Replace containers in turn, with the newest image.
+    /// Replace containers one at a time, using the newest image.
     Restart(services::Arguments),
-    /// Stop a deployment or service until start or apply.
+    /// Stop a deployment or service until the next start or apply.
     Stop(services::Arguments),
-    /// Start what was stopped.
+    /// Start a stopped deployment or service.
     Start(services::Arguments),
-    /// Delete a deployment; only a preview loses its volumes.
+    /// Delete a deployment; volumes are kept, except for previews.
     #[command(alias = "down")]
     Delete(delete::Arguments),
-    /// What a deployment, a service or a replica has printed.
+    /// Show the logs of a deployment, service or replica.
     Logs(logs::Arguments),
-    /// Run a command in a container, wherever it is.
+    /// Run a command in a running container on any node.
     Exec(exec::Arguments),
-    /// Run a one-off container with the settings of a service.
+    /// Run a one-off container with a service's settings.
     Run(exec::RunArguments),
-    /// Copy files from or to a container.
+    /// Copy files to or from a container.
     Cp(cp::Arguments),
-    /// Reach a container's port from this machine.
+    /// Forward a local port to a container.
     PortForward(port_forward::Arguments),
-    /// Short-lived containers, one for each user or task.
+    /// Manage short-lived containers, one per user or task.
     #[command(subcommand, alias = "sandboxes")]
     Sandbox(sandbox::Command),
-    /// Secrets that live in the cluster only.
+    /// Manage secrets stored in the cluster.
     #[command(subcommand)]
     Secret(secret::Command),
-    /// Images: their copies and users, and freeing disk space.
+    /// List images, and remove them to free disk space.
     #[command(subcommand)]
     Image(image::Command),
-    /// Send an image of this machine to the cluster.
+    /// Push a local image to the cluster.
     Push(push::Arguments),
-    /// Logins for private registries.
+    /// Manage credentials for private registries.
     #[command(subcommand)]
     Registry(registry::Command),
-    /// Volumes: where they are, backups, moves.
+    /// List, back up, restore and move volumes.
     #[command(subcommand)]
     Volume(volume::Command),
-    /// What nodes and replicas use: processors, memory, network.
+    /// Show CPU, memory and network usage of nodes and replicas.
     Top(top::Arguments),
-    /// Messages to a chat, a phone or mail when something is wrong.
+    /// Manage alert notifications to chat, phone or email.
     #[command(subcommand, alias = "alerts")]
     Alert(alert::Command),
-    /// What happened to replicas, nodes and deployments.
+    /// Show replica, node and deployment events.
     Events(events::Arguments),
-    /// Who changed what, and what happened by itself.
+    /// Show the audit log of operator and automatic changes.
     Audit(audit::Arguments),
-    /// Backups: make, schedule, list, verify and restore them.
+    /// Create, schedule, list, verify and restore backups.
     Backup(backup::Arguments),
-    /// Begin a lost cluster again from a backup.
+    /// Restore a lost cluster from a backup.
     Restore(restore::Arguments),
     /// Install a signed release on this node.
     SelfUpgrade(self_upgrade::Arguments),
-    /// Carries out a requested upgrade, for jaco-upgrade.service.
+    /// Perform a requested upgrade (for jaco-upgrade.service).
     #[command(hide = true)]
     UpgradeHelper,
-    /// Restarts jacod in its turn, for the scripts of packages.
+    /// Restart jacod, one node at a time (for package scripts).
     #[command(hide = true)]
     UpgradeRestart,
-    /// Writes the man pages into a directory, for packages.
+    /// Write the man pages to a directory (for packaging).
     #[command(hide = true)]
     Manual { directory: std::path::PathBuf },
-    /// Check files on this machine, without a cluster.
+    /// Validate project files locally, without a cluster.
     Validate(validate::Arguments),
-    /// Check that this machine has what a node needs.
+    /// Check that this host meets the requirements for a node.
     Doctor(doctor::Arguments),
-    /// Write a file that shows what is wrong, without secrets.
+    /// Write a diagnostics archive that contains no secrets.
     Debug(debug::Arguments),
     /// Print the version.
     Version(version::Arguments),
-    /// Print the script by which a shell completes commands.
+    /// Print a shell completion script.
     Completions(completions::Arguments),
 }
 
-/// The reason why a command line gives no command to run.
+/// Why parsing ended without a command to run.
 #[derive(Debug)]
 pub enum ParseEnd {
-    /// The user asked for help or the version; this is the text.
+    /// The user requested help or the version. Holds the text to print.
     Print(String),
-    /// A wrong command line; with the help text when no command was given.
+    /// The command line is invalid. Includes the help text if no command was given.
     Usage {
-        /// The error, code `usage`.
+        /// The error, with code `usage`.
         error: UserError,
-        /// Help to print before it.
+        /// Help text to print before the error.
         help: Option<String>,
     },
 }
 
-/// The definition of the whole command line, for parsing, help and completion.
+/// Returns the complete command-line definition, for parsing, help and completion.
 pub fn definition() -> clap::Command {
-    // `-h` leaves out the global options, so that a command's own options fit into a small window; `--help` lists them all.
+    // `-h` omits the global options, so that a command's own options fit in a small window. `--help` lists all options.
     let brief = |argument: Arg| if argument.is_global_set() { argument.hide_short_help(true) } else { argument };
     let command = names::complete(Cli::command()).max_term_width(80).mut_args(brief);
     let overview = overview::text(&command);
@@ -187,7 +187,7 @@ pub fn write_manual(directory: &std::path::Path) -> std::io::Result<()> {
     clap_mangen::generate_to(Cli::command().disable_help_subcommand(true), directory)
 }
 
-/// Parses a whole command line. Its first word is the program's name.
+/// Parses a complete command line, starting with the executable name.
 pub fn parse(arguments: &[OsString]) -> Result<Cli, ParseEnd> {
     let words = backup::destination_as_file(&brief_help(arguments));
     let parsed = definition().try_get_matches_from(&words).or_else(|error| {
@@ -214,15 +214,15 @@ pub fn parse(arguments: &[OsString]) -> Result<Cli, ParseEnd> {
     })
 }
 
-/// The help with which the parser has answered `words`. The parser breaks lines also inside commands, so for a terminal it writes the
-/// help again without breaks, and that is wrapped as all other text is.
+/// Renders the help that the parser returned for `words`. clap also breaks lines inside example commands, so on a
+/// terminal the help is rendered again without breaks and then wrapped like all other text.
 fn help(answer: &clap::Error, words: &[OsString], screen: Option<Screen>) -> String {
     let Some(screen) = screen else { return answer.render().to_string() };
     let unbroken = definition().term_width(0).try_get_matches_from(words).err();
     screen.wrap(&unbroken.as_ref().unwrap_or(answer).render().to_string())
 }
 
-/// Turns `jaco help apply` into `jaco apply -h`.
+/// Rewrites `jaco help apply` as `jaco apply -h`.
 fn brief_help(arguments: &[OsString]) -> Vec<OsString> {
     match arguments {
         [program, help, command @ ..] if help == "help" && !command.is_empty() => {
@@ -233,7 +233,7 @@ fn brief_help(arguments: &[OsString]) -> Vec<OsString> {
     }
 }
 
-/// Whether an invalid command line asks for JSON. Its error is then printed as JSON, too.
+/// Returns whether an invalid command line requests JSON output, in which case the error is printed as JSON too.
 pub fn asks_for_json(arguments: &[OsString]) -> bool {
     let words: Vec<&str> = arguments.iter().filter_map(|word| word.to_str()).collect();
     let spellings = ["-ojson", "-o=json", "--output=json", "--format=json"];

@@ -1,4 +1,4 @@
-//! Runs the commands; each has its own file.
+//! Dispatches the commands, each of which has its own file.
 
 pub mod alert;
 pub mod apply;
@@ -63,16 +63,17 @@ use crate::view::remark::Remark;
 use crate::view::services::Verb;
 use crate::wait::{Target, outcome, until_running};
 
-/// Default deadline of the commands about cluster and nodes.
+/// Default timeout for cluster and node commands.
 const SHORT: Duration = Duration::from_secs(10);
 
-/// Default deadline of reads, and of changes without the wait for their replicas.
+/// Default timeout for reads, and for changes that do not wait for their replicas.
 const NORMAL: Duration = Duration::from_secs(30);
 
-/// Default deadline of `cluster init` and `node join`: the daemon writes its first log and then starts all its parts again.
+/// Default timeout for `cluster init` and `node join`: the daemon writes its initial Raft log and then restarts all its
+/// subsystems.
 const BEGIN: Duration = Duration::from_secs(60);
 
-/// Default deadline of `--wait`, and of the wait for a drained or removed node.
+/// Default timeout for `--wait`, and for waiting until a node is drained or removed.
 const WAIT: Duration = Duration::from_secs(600);
 
 pub async fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), Failure> {
@@ -129,7 +130,7 @@ pub async fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), F
     }
 }
 
-/// Prints remarks on standard error. With `-o json` it prints nothing, as they are part of the result.
+/// Prints notes and warnings to standard error. With `-o json` it prints nothing, because they are part of the result.
 fn print_remarks(invocation: &Invocation<'_>, remarks: &[Remark]) {
     if !invocation.speaks_text() {
         return;
@@ -143,8 +144,8 @@ fn print_remarks(invocation: &Invocation<'_>, remarks: &[Remark]) {
     }
 }
 
-/// Waits for a change (`--wait`), prints its outcome, and returns the error of the wait. Nothing is printed when the
-/// outcome is unknown, such as after the connection was lost.
+/// Waits for a change (`--wait`), prints its outcome, and returns any error from the wait. Prints nothing if the
+/// outcome is unknown, for example after the connection was lost.
 async fn wait_and_show<V: Printable>(
     client: &Client,
     target: &Target,
@@ -176,7 +177,7 @@ fn parse_service(text: &str) -> Result<ServiceReference, String> {
     }
 }
 
-/// `<deployment>` or `<deployment>/<service>`; the service is empty when it is not given.
+/// Parses `<deployment>` or `<deployment>/<service>`. The service is empty if it is omitted.
 fn parse_deployment_or_service(text: &str) -> Result<ServiceReference, String> {
     if text.contains('/') {
         return parse_service(text);

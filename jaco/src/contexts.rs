@@ -1,6 +1,7 @@
-//! Reads and writes the clusters file: the known remote clusters, and which of them is the current one.
+//! Reads and writes the clusters file, which lists the known remote clusters and the current context.
 //!
-//! The file may hold tokens. So it is refused unless its mode is exactly 0600, and no error message repeats any of its text.
+//! The file may contain tokens, so it is rejected unless its mode is exactly 0600, and error messages never quote its
+//! contents.
 
 pub mod view;
 
@@ -21,11 +22,11 @@ mod pending;
 
 pub use pending::{PendingContext, Signed};
 
-/// The content of the clusters file.
+/// The contents of the clusters file.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Clusters {
-    /// The context that is used when none is named.
+    /// The context to use when none is specified.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub current_context: Option<String>,
     /// The contexts, in the order they were added.
@@ -33,33 +34,33 @@ pub struct Clusters {
     pub contexts: Vec<Context>,
 }
 
-/// A remote cluster, and the login for it.
+/// A remote cluster and the credentials for it.
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Context {
-    /// Its name in this file.
+    /// The context name.
     pub name: String,
-    /// `host:port` of nodes; the first that answers is used.
+    /// Node addresses as `host:port`. The first node that responds is used.
     pub server_addrs: Vec<String>,
-    /// Name or address that their certificates must have, where it is not the host in `server_addrs`.
+    /// The name or address that node certificates must contain, if it differs from the host in `server_addrs`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub server_name: Option<String>,
-    /// File of the authority's certificate.
+    /// Path of the cluster CA certificate.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ca_cert_path: Option<PathBuf>,
     /// Operator token.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub token: Option<String>,
-    /// File of the client certificate.
+    /// Path of the client certificate.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub client_cert_path: Option<PathBuf>,
-    /// File of the client certificate's key.
+    /// Path of the client certificate's private key.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub client_key_path: Option<PathBuf>,
 }
 
 impl Context {
-    /// The kind of login: `certificate`, `token` or `none`. With both, the certificate is used.
+    /// Returns the credential type: `certificate`, `token` or `none`. If both are set, the certificate is used.
     pub fn login(&self) -> &'static str {
         match (&self.client_cert_path, &self.token) {
             (Some(_), _) => "certificate",
@@ -68,13 +69,13 @@ impl Context {
         }
     }
 
-    /// The client certificate. `None` when there is none, or when its file cannot be read.
+    /// Returns the client certificate, or `None` if there is none or its file is unreadable.
     pub fn client_certificate(&self) -> Option<ClientCertificate> {
         let text = std::fs::read_to_string(self.client_cert_path.as_ref()?).ok()?;
         ClientCertificate::read(&text)
     }
 
-    /// Servers and login in the form in which the connection needs them.
+    /// Returns the servers and credentials as connection settings.
     pub fn choice(&self) -> RemoteChoice {
         RemoteChoice {
             servers: self.server_addrs.join(","),
@@ -86,7 +87,8 @@ impl Context {
         }
     }
 
-    /// Adds the nodes that have joined since, if the context reaches nodes at their own addresses. Returns whether there were any.
+    /// Adds newly joined nodes, if the context connects directly to the nodes' own addresses. Returns whether any were
+    /// added.
     pub fn add_nodes(&mut self, nodes: &[&str]) -> bool {
         let is_direct =
             self.server_name.is_none() && self.server_addrs.iter().any(|address| nodes.contains(&address.as_str()));
@@ -97,11 +99,11 @@ impl Context {
         !new.is_empty()
     }
 
-    /// Replaces a removed node by all others, so that the context still works if it had only the removed one.
+    /// Replaces a removed node with all other nodes, so that the context keeps working even if it listed only that one.
     pub fn replace_node(&mut self, removed: &str, others: Vec<String>) {
         self.server_addrs.retain(|address| address != removed);
         if self.server_name.is_some() && !self.server_addrs.is_empty() {
-            // `server_name` belongs to the remaining addresses. The certificates of the other nodes have other names.
+            // `server_name` applies to the remaining addresses. The other nodes' certificates have different names.
             return;
         }
         self.server_name = None;
@@ -113,40 +115,41 @@ impl Context {
     }
 }
 
-/// A context with its certificates in one file. `cluster init --context-file` writes it, and `context import` reads it.
+/// A context with its certificates embedded in one file. `cluster init --context-file` writes it, and `context import`
+/// reads it.
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ContextFile {
-    /// The context's name, unless the import chooses another one.
+    /// The context name, unless the import overrides it.
     pub name: String,
-    /// `host:port` of nodes.
+    /// Node addresses as `host:port`.
     pub server_addrs: Vec<String>,
-    /// Name or address that their certificates must have, where it is not the host in `server_addrs`.
+    /// The name or address that node certificates must contain, if it differs from the host in `server_addrs`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub server_name: Option<String>,
-    /// The authority's certificate, PEM.
+    /// The cluster CA certificate, in PEM format.
     pub ca_cert: String,
     /// Operator token.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub token: Option<String>,
-    /// The client certificate, PEM.
+    /// The client certificate, in PEM format.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub client_cert: Option<String>,
-    /// Its key, PEM.
+    /// The client certificate's private key, in PEM format.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub client_key: Option<String>,
 }
 
-/// Whether a text is valid as the name of a context, and so also of the directory with its certificates.
+/// Returns whether `name` is a valid context name. It is also used as the name of the context's certificate directory.
 pub fn is_name(name: &str) -> bool {
     let good = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.');
     (1..=64).contains(&name.len()) && !name.starts_with('.') && name.chars().all(good)
 }
 
 impl Clusters {
-    /// Reads the file. A missing one counts as empty.
+    /// Reads the file. A missing file is treated as empty.
     ///
-    /// Errors: `permission_denied` for a mode other than 0600; `validation_failed`.
+    /// Fails with `permission_denied` if the mode is not 0600, or with `validation_failed`.
     pub fn read(path: &Path) -> Result<Clusters, UserError> {
         let text = match read_private(path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Clusters::default()),
@@ -167,7 +170,7 @@ impl Clusters {
         Ok(clusters)
     }
 
-    /// Writes the file, and makes its directory.
+    /// Writes the file, creating its directory if necessary.
     pub fn write(&self, path: &Path) -> Result<(), UserError> {
         if let Some(directory) = path.parent() {
             private_file::make_directory(directory)?;
@@ -175,9 +178,9 @@ impl Clusters {
         private_file::write(path, &to_yaml(self)?)
     }
 
-    /// The context of this name.
+    /// Returns the context with this name.
     ///
-    /// Errors: `usage` when there is none.
+    /// Fails with `usage` if there is none.
     pub fn find(&self, name: &str, path: &Path) -> Result<&Context, UserError> {
         self.contexts.iter().find(|context| context.name == name).ok_or_else(|| {
             let names: Vec<&str> = self.contexts.iter().map(|context| context.name.as_str()).collect();
@@ -191,7 +194,7 @@ impl Clusters {
         })
     }
 
-    /// The context of this name, to be changed.
+    /// Returns a mutable reference to the context with this name.
     pub fn find_mut(&mut self, name: &str) -> Option<&mut Context> {
         self.contexts.iter_mut().find(|context| context.name == name)
     }
@@ -206,7 +209,7 @@ impl Clusters {
 }
 
 impl ContextFile {
-    /// Reads a file that was written for an import.
+    /// Reads and validates a context file for import.
     pub fn read(path: &Path) -> Result<ContextFile, UserError> {
         let text = std::fs::read_to_string(path).map_err(|error| unreadable(path, &error))?;
         let file: ContextFile = parse(path, &text)?;
@@ -229,12 +232,12 @@ impl ContextFile {
         Ok(file)
     }
 
-    /// Writes it with mode 0600.
+    /// Writes the file with mode 0600.
     pub fn write(&self, path: &Path) -> Result<(), UserError> {
         private_file::write(path, &to_yaml(self)?)
     }
 
-    /// Writes the certificates to files below this directory, and returns the context with their paths.
+    /// Writes the certificates to files under this directory, and returns a context that refers to them.
     pub fn unpack(self, directory: &Path) -> Result<Context, UserError> {
         let directory = directory.join(&self.name);
         private_file::make_directory(&directory)?;
@@ -254,7 +257,8 @@ impl ContextFile {
     }
 }
 
-/// Where the clusters file is: `$XDG_CONFIG_HOME/jaco/clusters.yaml`, else `~/.config/jaco/clusters.yaml`.
+/// Returns the path of the clusters file: `$XDG_CONFIG_HOME/jaco/clusters.yaml`, or else
+/// `~/.config/jaco/clusters.yaml`.
 pub fn default_path(environment: &dyn Fn(&str) -> Option<String>) -> Option<PathBuf> {
     // The XDG Base Directory Specification says that relative paths are ignored.
     let configured = environment("XDG_CONFIG_HOME").map(PathBuf::from).filter(|path| path.is_absolute());
@@ -262,7 +266,7 @@ pub fn default_path(environment: &dyn Fn(&str) -> Option<String>) -> Option<Path
     Some(base.join("jaco/clusters.yaml"))
 }
 
-/// The text of a file with mode 0600. For a file with another mode, the inner result is an error with that mode.
+/// Reads a file with mode 0600. If it has a different mode, the inner result is an error that holds that mode.
 fn read_private(path: &Path) -> io::Result<Result<String, u32>> {
     let mut file = File::open(path)?;
     let mode = file.metadata()?.permissions().mode() & 0o7777;
@@ -292,7 +296,7 @@ fn wrong(path: &Path, reason: &str) -> UserError {
     UserError::new(ErrorCode::ValidationFailed, format!("{}: {reason}", path.display())).with("path", path.display())
 }
 
-/// Parses YAML. The error names the line, but does not repeat its text, which may be a token.
+/// Parses YAML. An error reports the line number but not the line's text, which may contain a token.
 fn parse<T: DeserializeOwned>(path: &Path, text: &str) -> Result<T, UserError> {
     serde_saphyr::from_str(text).map_err(|error: serde_saphyr::Error| {
         let place = error.location().map_or_else(String::new, |at| format!(" at line {}", at.line()));

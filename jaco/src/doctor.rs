@@ -1,6 +1,6 @@
-//! Checks that a machine has everything that a node needs.
+//! Checks that a host meets the requirements for a node.
 //!
-//! `gather` collects facts about the machine; `evaluate` is pure and turns them into checks.
+//! `gather` collects facts about the host, and the pure `evaluate` turns them into check results.
 
 mod config;
 mod engine;

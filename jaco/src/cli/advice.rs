@@ -1,6 +1,6 @@
-//! Gives advice on commands and options that exist in `docker`, `docker compose` or `kubectl`, but not in `jaco`.
+//! Suggests equivalents for `docker`, `docker compose` and `kubectl` commands and options that `jaco` does not have.
 
-/// Commands of the other tools, and the advice for them.
+/// Commands of the other tools, with the hint for each.
 const COMMANDS: &[(&[&str], &str)] = &[
     (
         &["create", "deploy", "install", "replace", "update", "patch", "edit", "set"],
@@ -53,7 +53,7 @@ const COMMANDS: &[(&[&str], &str)] = &[
     (&["completion"], "`jaco completions <shell>` prints the script"),
 ];
 
-/// Options of the other tools, and the advice for them. It is the same for every command.
+/// Options of the other tools, with the hint for each. The hint is the same for every command.
 const OPTIONS: &[(&[&str], &str)] = &[
     (&["-n", "--namespace", "-A", "--all-namespaces"], "there are no namespaces: a deployment is found by its name"),
     (&["--scale"], "`jaco scale <deployment>/<service>=<number>` changes the number of replicas"),
@@ -70,17 +70,17 @@ const OPTIONS: &[(&[&str], &str)] = &[
     (&["--volumes"], "volumes stay when a deployment is deleted; `jaco volume remove` removes them"),
 ];
 
-/// The advice for a command of another tool.
+/// Returns the hint for another tool's command.
 pub fn command(word: &str) -> Option<&'static str> {
     find(COMMANDS, word)
 }
 
-/// The advice for an option of another tool. A value after `=` is ignored.
+/// Returns the hint for another tool's option. A value after `=` is ignored.
 pub fn option(word: &str) -> Option<&'static str> {
     find(OPTIONS, word.split('=').next().unwrap_or(word))
 }
 
-/// The advice for grep's options for the lines around a match.
+/// Returns the hint for grep's context line options.
 pub fn option_of_grep(command: &str, word: &str) -> Option<&'static str> {
     let advice = "for the lines around a match, find its time with -t, and give --since and --until";
     (command == "jaco logs" && ["-A", "-B", "-C"].contains(&word)).then_some(advice)

@@ -1,19 +1,19 @@
-//! Finds what an unknown option of a command was meant to be: one of its arguments, or another option.
+//! Works out what the user meant by an unknown option: a positional argument, or another option.
 
 use clap::{Arg, Command};
 use jaco_manifest::reading::nearest;
 
-/// Fewer letters begin an option only by chance, as `--to` begins `--token`.
+/// A shorter prefix would match options by accident, as `--to` matches `--token`.
 const SHORTEST_BEGINNING: usize = 3;
 
-/// The definition of a command such as `jaco volume move`, with the global options.
+/// Returns the definition of a command such as `jaco volume move`, including the global options.
 pub(super) fn definition_of(path: &str) -> Option<Command> {
     let mut root = super::definition();
     root.build();
     path.split(' ').skip(1).try_fold(&root, |command, name| command.find_subcommand(name)).cloned()
 }
 
-/// The arguments of the command as its usage shows them, if the option has the name of one.
+/// Returns the command's positional arguments as shown in its usage line, if the option is named after one of them.
 pub(super) fn arguments_for(command: &Command, option: &str) -> Option<String> {
     let name = option.strip_prefix("--")?;
     let has_name = |argument: &Arg| {
@@ -27,8 +27,8 @@ pub(super) fn arguments_for(command: &Command, option: &str) -> Option<String> {
     Some(Vec::from_iter(arguments().map(ToString::to_string)).join(" "))
 }
 
-/// The option that was probably meant. The parser's `suggestion` needs only a slight likeness. That suits the few options of a
-/// command, but among the global ones it finds something for many a word.
+/// Returns the option that the user probably meant. The parser's `suggestion` requires only a slight similarity. That
+/// works for a command's few own options, but yields false matches among the global options.
 pub(super) fn meant(command: &Command, option: &str, suggestion: Option<String>) -> Option<String> {
     let name = option.strip_prefix("--")?;
     let (global, own): (Vec<&Arg>, Vec<&Arg>) = command
@@ -49,7 +49,7 @@ fn long_names<'a>(options: &[&'a Arg]) -> Vec<&'a str> {
     options.iter().copied().filter_map(Arg::get_long_and_visible_aliases).flatten().collect()
 }
 
-/// The shortest of the names that have this beginning.
+/// Returns the shortest name that has this prefix.
 fn completed<'a>(beginning: &str, names: &[&'a str]) -> Option<&'a str> {
     if beginning.len() < SHORTEST_BEGINNING {
         return None;

@@ -1,8 +1,8 @@
-//! Writes the help text of `jaco` itself, with the commands grouped by purpose.
+//! Renders the top-level help of `jaco`, with the commands grouped by purpose.
 
 use clap::Command;
 
-/// The groups: a heading, and the commands in the order in which they are listed. A name without a command is left out.
+/// The heading of each group, and its commands in display order. Names that match no command are skipped.
 const GROUPS: [(&str, &[&str]); 5] = [
     (
         "Run something",
@@ -44,7 +44,7 @@ Examples:
 those that every command takes: -o json, --context, --server, --timeout, …
 ";
 
-/// The help text, at most 80 columns wide.
+/// Returns the help text, at most 80 columns wide.
 pub fn text(command: &Command) -> String {
     let about = command.get_about().map(ToString::to_string).unwrap_or_default();
     let mut text = format!("{about}\n\nUsage: jaco <command> [options]\n\n");
@@ -62,7 +62,7 @@ pub fn text(command: &Command) -> String {
 }
 
 fn line(command: &Command, name: &str) -> Option<String> {
-    // The parser adds this command itself, after this text is written.
+    // The parser adds this command itself, after this text is rendered.
     if name == "help" {
         return Some(entry(name, "Show the help of a command"));
     }

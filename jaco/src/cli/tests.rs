@@ -153,7 +153,7 @@ fn help_and_version_are_no_errors() {
     }
 }
 
-/// Every command with its full name, such as `jaco node drain`; hidden ones are included.
+/// Returns every command, including hidden ones, with its full name, such as `jaco node drain`.
 fn commands() -> Vec<(String, clap::Command)> {
     fn below(path: &str, command: &clap::Command, found: &mut Vec<(String, clap::Command)>) {
         for child in command.get_subcommands().filter(|child| child.get_name() != "help") {

@@ -1,4 +1,4 @@
-//! Explains in one line what is wrong with a command line, and what to type instead.
+//! Turns a parser error into one line that says what is wrong and what to type instead.
 
 use std::ffi::OsString;
 
@@ -22,7 +22,7 @@ const HARMFUL: [&str; 12] = [
     "--drop-old",
 ];
 
-/// Explains an error of the parser in one line. `deployment_here` finds the deployment that the current folder describes.
+/// Explains a parser error in one line. `deployment_here` returns the deployment defined in the current directory.
 pub fn explain(error: &clap::Error, arguments: &[OsString], deployment_here: &dyn Fn() -> Option<String>) -> String {
     let usage = error.get(ContextKind::Usage).map(ToString::to_string).unwrap_or_default();
     let command = command_of(&usage);
@@ -49,7 +49,7 @@ pub fn explain(error: &clap::Error, arguments: &[OsString], deployment_here: &dy
                 one_word_too_many(&command, &word, arguments, &usage)
             }
         }),
-        // A command with both an argument and subcommands takes a further word for one of those.
+        // A command that has both an argument and subcommands parses an extra word as a subcommand.
         ErrorKind::ArgumentConflict if usage.contains("/SERVICE") => {
             first(ContextKind::InvalidSubcommand).map(|word| one_word_too_many(&command, &word, arguments, &usage))
         }
@@ -62,7 +62,7 @@ pub fn explain(error: &clap::Error, arguments: &[OsString], deployment_here: &dy
     explained.unwrap_or_else(|| parser_text(&error.render().to_string()))
 }
 
-/// The command in a usage line, such as `jaco node drain`.
+/// Extracts the command from a usage line, such as `jaco node drain`.
 fn command_of(usage: &str) -> String {
     let words = usage.split_whitespace().skip_while(|word| *word != "jaco");
     let words: Vec<&str> = words.take_while(|word| !word.starts_with(['<', '[', '-'])).collect();
@@ -77,12 +77,12 @@ fn values(value: &ContextValue) -> Vec<String> {
     }
 }
 
-/// The parser's suggestion for a mistyped word. Destructive commands are left out, and words with another first letter:
-/// the parser would suggest `history` for `stop`.
+/// Returns the parser's suggestion for a mistyped word. Skips destructive commands, and words with a different first
+/// letter: the parser would suggest `history` for `stop`.
 fn suggestion(error: &clap::Error, kind: ContextKind, word: &str) -> Option<String> {
     let first = |word: &str| word.trim_start_matches('-').chars().next();
     let is_close = |known: &String| !HARMFUL.contains(&known.as_str()) && first(known) == first(word);
-    // The most similar comes last.
+    // The best match comes last.
     values(error.get(kind)?).into_iter().rfind(is_close)
 }
 
@@ -105,7 +105,7 @@ fn unknown_option(command: &str, word: &str, suggestion: Option<String>) -> Stri
     format!("`{command}` has no option {word}; {way_out}")
 }
 
-/// Says what the command has in place of an unknown option.
+/// Suggests what to use instead of an unknown option.
 fn instead_of_option(command: &str, word: &str, suggestion: Option<String>) -> Option<String> {
     let definition = options::definition_of(command)?;
     if let Some(arguments) = options::arguments_for(&definition, word) {
@@ -115,11 +115,11 @@ fn instead_of_option(command: &str, word: &str, suggestion: Option<String>) -> O
     Some(format!("did you mean {meant}?"))
 }
 
-/// Explains a value that is none of the possible ones. `None` if the value is missing.
+/// Explains a value that is not one of the allowed values. Returns `None` if the value is missing.
 fn unknown_value(error: &clap::Error) -> Option<String> {
     let word = values(error.get(ContextKind::InvalidValue)?).pop().filter(|word| !word.is_empty())?;
     let argument = values(error.get(ContextKind::InvalidArg)?).pop()?;
-    // An option comes with its placeholder: `--source <SOURCE>`, or `--build[=<WHERE>]`.
+    // An option is rendered with its placeholder: `--source <SOURCE>`, or `--build[=<WHERE>]`.
     let name = if argument.starts_with('-') { argument.split([' ', '[', '=']).next()? } else { argument.as_str() };
     let mut possible = values(error.get(ContextKind::ValidValue)?);
     let last = possible.pop()?;
@@ -128,10 +128,9 @@ fn unknown_value(error: &clap::Error) -> Option<String> {
     Some(format!("{name} takes {choice}, not {word:?}{}", tip.unwrap_or_default()))
 }
 
-/// Explains a word that the command has no argument for. Often it is a service, which must
-/// follow its deployment after a slash.
+/// Explains an extra positional argument. It is often a service name, which must be written as deployment/service.
 fn one_word_too_many(command: &str, word: &str, arguments: &[OsString], usage: &str) -> String {
-    // The word may be the secret.
+    // The word may be the secret itself, so do not echo it.
     if command == "jaco logs purge" {
         return format!("`{command}` takes its text from a prompt, a pipe or --file, never from an argument");
     }
@@ -163,7 +162,7 @@ fn missing_words(command: &str, missing: &[String], deployment_here: &dyn Fn() -
     format!("`{command}` needs {names}; {way_out}")
 }
 
-/// The parser's own error text with its tip, but without the usage block.
+/// Returns the parser's own error text and tip, without the usage block.
 fn parser_text(rendered: &str) -> String {
     let lines = rendered.lines().map(str::trim);
     let lines = lines.take_while(|line| !line.starts_with("Usage:") && !line.starts_with("For more information"));

@@ -1,4 +1,4 @@
-//! `alert`: manages the targets and the silences of alerts.
+//! Implements `alert`, which manages alert targets and silences.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -14,35 +14,35 @@ use crate::secret::{read_value, read_whole};
 use crate::text::parse_duration;
 use crate::view::alert;
 
-/// Default deadline of a test: a mail server may take 40 s.
+/// Default timeout for `alert test`. A mail server can take 40 s.
 const TEST: Duration = Duration::from_secs(60);
 
-/// The commands below `alert`.
+/// Subcommands of `alert`.
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Add a target. Its URL is asked for, or read from a pipe.
+    /// Add a target, reading its URL from a prompt or a pipe.
     Add(AddArguments),
-    /// The targets, the open alerts and the silences.
+    /// List targets, firing alerts and silences.
     #[command(alias = "ls")]
     List,
     /// Remove a target.
     #[command(alias = "rm")]
     Remove {
-        /// As in `jaco alert list`.
+        /// Target name, as shown by `jaco alert list`.
         #[arg(value_name = "TARGET")]
         name: String,
     },
     /// Send a test message.
     Test {
-        /// As in `jaco alert list` [default: all].
+        /// Target name, as shown by `jaco alert list` [default: all].
         #[arg(value_name = "TARGET")]
         name: Option<String>,
     },
-    /// Hold alerts back for a time.
+    /// Silence alerts temporarily.
     Silence {
-        /// A node, deployment, deployment/service, route or kind of problem [default: all].
+        /// Node, deployment[/service], route or problem kind [default: all].
         subject: Option<String>,
-        /// For how long, at most 30d.
+        /// Duration of the silence, at most 30d.
         #[arg(long = "for", value_name = "DURATION", value_parser = parse_length, default_value = "1h")]
         length: Duration,
         /// End the silence now.
@@ -64,25 +64,25 @@ pub struct AddArguments {
     /// The kind of target.
     #[arg(value_name = "KIND", hide_possible_values = true)]
     service: Service,
-    /// Users expect to give the URL here, and the parser's error would repeat it.
+    /// Catches a URL passed as an argument, which the parser's error would otherwise echo.
     #[arg(hide = true)]
     misplaced_url: Option<crate::secret::Secret>,
-    /// Its name [default: the kind].
+    /// Target name [default: the kind].
     #[arg(long)]
     name: Option<String>,
     /// Read the URL from this file.
     #[arg(long, value_name = "PATH")]
     file: Option<PathBuf>,
-    /// Telegram: the id of the chat.
+    /// Telegram chat ID.
     #[arg(long, value_name = "ID", allow_negative_numbers = true, required_if_eq("service", "telegram"))]
     chat: Option<String>,
-    /// Mail: the sender.
+    /// Mail sender address.
     #[arg(long, value_name = "ADDRESS", required_if_eq("service", "mail"))]
     from: Option<String>,
-    /// Mail: a recipient; may be repeated.
+    /// Mail recipient address (repeatable).
     #[arg(long, value_name = "ADDRESS", required_if_eq("service", "mail"))]
     to: Vec<String>,
-    /// Also trust the CAs in this file of PEM.
+    /// Also trust the CA certificates in this PEM file.
     #[arg(long, value_name = "PATH")]
     roots: Option<PathBuf>,
 }
@@ -100,7 +100,7 @@ enum Service {
 }
 
 impl Service {
-    /// Its name in the API, and the prompt for its secret.
+    /// Returns the kind's API name and the prompt for its secret.
     fn words(self) -> (&'static str, &'static str) {
         match self {
             Service::Slack => ("slack", "URL of the webhook"),

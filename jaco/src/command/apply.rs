@@ -1,4 +1,4 @@
-//! `apply`: makes the user's files the next revision of their deployment.
+//! Implements `apply`, which creates the next revision of a deployment from the project files.
 
 mod older_daemons;
 mod plan;
@@ -43,46 +43,46 @@ Examples:
 pub struct Arguments {
     #[command(flatten)]
     files: Selection,
-    /// Only check, and say what would change.
+    /// Validate and show what would change, without applying.
     #[arg(long, conflicts_with = "wait")]
     dry_run: bool,
-    /// Wait until every replica runs, and the old containers are gone.
+    /// Wait until all replicas are running and old containers are removed.
     #[arg(long)]
     wait: bool,
-    /// With --dry-run: exit with 10 on a difference.
+    /// With --dry-run, exit with code 10 if there are changes.
     #[arg(long, requires = "dry_run")]
     exit_code: bool,
-    /// Take the images that the tags have now.
+    /// Resolve image tags again and pull newer images.
     #[arg(long)]
     pull: bool,
-    /// Allow a database more replicas, or a second service on its files.
+    /// Allow scaling a database, or a second service on its files.
     #[arg(long)]
     split_data: bool,
-    /// Build all services, changed or not; =local: on this machine.
+    /// Build all services, even unchanged ones; =local builds on this host.
     #[arg(long, value_name = "WHERE", num_args = 0..=1, require_equals = true, default_missing_value = "node")]
     #[arg(hide_possible_values = true)]
     build: Option<BuildPlace>,
     #[command(flatten)]
     paths: PathChoices,
-    /// At the first apply: copy the volumes of docker compose.
+    /// On the first apply, import the existing Docker Compose volumes.
     #[arg(long)]
     copy_compose_data: bool,
-    /// Copy only those on this node.
+    /// Import Docker Compose volumes only from this node.
     #[arg(long, value_name = "NODE", requires = "copy_compose_data")]
     compose_node: Option<String>,
-    /// At the first apply: leave them, and start empty.
+    /// On the first apply, ignore Docker Compose volumes and start empty.
     #[arg(long, conflicts_with = "copy_compose_data")]
     empty_compose_data: bool,
-    /// Make or update a short-lived copy with this label.
+    /// Create or update a preview with this label.
     #[arg(long, value_name = "LABEL", conflicts_with = "copy_compose_data")]
     preview: Option<String>,
-    /// Delete the preview with its data after this time [default: 3d].
+    /// Delete the preview and its data after this time [default: 3d].
     #[arg(long, value_name = "DURATION", requires = "preview", value_parser = parse_duration)]
     ttl: Option<Duration>,
-    /// Let the preview read this path, although git does not track it.
+    /// Allow the preview to read this path, which git does not track.
     #[arg(long, value_name = "PATH", requires = "preview")]
     allow_untracked: Vec<String>,
-    /// What compose users type; both are always so.
+    /// Accepted for Docker Compose compatibility; both are always in effect.
     #[arg(short, long, hide = true)]
     detach: bool,
     #[arg(long, hide = true)]
@@ -105,7 +105,7 @@ pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(
     let candidates = Candidates::of(&files, invocation);
     let asked =
         if candidates.are_refused() { Err(refused(Vec::new())) } else { look_up(&candidates, invocation).await };
-    // Mistakes in the files are told first, also when there is no cluster to ask.
+    // Report errors in the files first, even if the cluster is unreachable.
     let (mut choice, client) = match asked {
         Ok((client, active)) => (candidates.choose(active), Ok(client)),
         Err(failure) => (candidates.unasked(), Err(failure)),
@@ -130,7 +130,7 @@ pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(
         builds.run(&client, answer.needed_builds.clone(), &mut request, invocation).await?;
     }
     let of_daemon = new_remarks(&manifest.remarks, &answer)?;
-    // Only the daemon's notes about the files can have been seen. Others tell what this apply does.
+    // Only the daemon's notes about the files can be repeats. The others describe what this apply does.
     let (of_files, others): (Vec<_>, Vec<_>) =
         of_daemon.into_iter().partition(|remark| remark.details.contains_key("feature"));
     print_remarks(invocation, &[unseen(&of_files), others].concat());
@@ -160,7 +160,8 @@ pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(
     .await
 }
 
-/// The files for the preview with this label. Files without a name for the original are refused with their own mistakes.
+/// Returns the file selection for the preview with this label. If the files do not name the original deployment, fails
+/// with their validation errors.
 fn preview_files(files: &Selection, label: &str, invocation: &Invocation<'_>) -> Result<Selection, Failure> {
     if let Some(named) = files.for_preview(label, invocation.environment())? {
         return Ok(named);
@@ -170,7 +171,7 @@ fn preview_files(files: &Selection, label: &str, invocation: &Invocation<'_>) ->
         let text = "these files name no deployment; `jaco validate` says why, and -p names the original";
         return Err(UserError::new(ErrorCode::ValidationFailed, text).into());
     }
-    // Programs know files without a name by this code, whatever their mistake is.
+    // Scripts rely on this code for files without a deployment name, whatever the underlying error is.
     let with_code = |error: UserError| UserError { code: ErrorCode::ValidationFailed, ..error };
     Err(Failure::Errors(errors.into_iter().map(with_code).collect()))
 }
@@ -199,7 +200,7 @@ async fn copy_from_compose(
     Ok(())
 }
 
-/// The failure for refused files. Files that are refused without an error would be a bug of this program.
+/// Returns the failure for rejected files. A rejection without any error would be a bug in the client.
 fn refused(errors: Vec<UserError>) -> Failure {
     if errors.is_empty() {
         return UserError::internal("the manifest was refused", "no reason was given").into();
@@ -207,7 +208,8 @@ fn refused(errors: Vec<UserError>) -> Failure {
     Failure::Errors(errors)
 }
 
-/// Reads the paths of the project, and shows what they become. Returns the request, and the blobs and builds that it refers to.
+/// Reads the project paths and prints how each will be mounted. Returns the request, and the blobs and builds that it
+/// refers to.
 async fn request(
     texts: Texts,
     filled: &BTreeSet<String>,
@@ -221,7 +223,7 @@ async fn request(
     }
     found.warning.iter().for_each(|text| invocation.warn(&one_line(text)));
     for path in &found.missing {
-        // A build step that was skipped must not empty a site.
+        // A skipped build step must not replace a site with an empty directory.
         if arguments.files.strict || filled.contains(path) {
             return Err(missing(path, "; create it, also if it is to be empty").into());
         }
@@ -243,7 +245,7 @@ async fn request(
         (false, false) => ComposeData::Unspecified,
     };
     let mut request = ApplyRequest {
-        // With `-p` the name is the project's too, as it is for compose.
+        // `-p` also sets the project name, as in Docker Compose.
         compose_project: if is_second { String::new() } else { compose_project(&texts, invocation.environment()) },
         compose_folders: compose_folders(&texts, invocation.environment()),
         is_compose_project_chosen: !is_second && arguments.files.gives(PROJECT_VARIABLE),
@@ -269,7 +271,7 @@ async fn request(
     Ok((request, found.blobs, builds))
 }
 
-/// The remarks of the daemon, without those that this client has made already.
+/// Returns the daemon's notes and warnings, except those that the client already reported.
 fn new_remarks(local: &[Remark], answer: &ApplyResponse) -> Result<Vec<Remark>, UserError> {
     let mut new = remarks(answer.remarks.clone())?;
     new.retain(|remark| !local.iter().any(|known| known.says_the_same(remark)));

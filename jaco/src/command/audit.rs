@@ -1,4 +1,4 @@
-//! `audit`: prints the events of the audit log, and follows new ones with `-f`.
+//! Implements `audit`, which prints audit log events and follows new ones with `-f`.
 
 use std::time::Duration;
 
@@ -18,18 +18,18 @@ use crate::view::audit::{Event, List};
 /// Arguments of `audit`.
 #[derive(Debug, Args)]
 pub struct Arguments {
-    /// How far back, for example 30m or 7d [default: everything kept].
+    /// Only show events newer than this, such as 30m or 7d [default: all].
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     since: Option<Duration>,
-    /// Only events of these types, separated by commas.
+    /// Only show events of these types (comma-separated).
     #[arg(long = "type", value_name = "TYPE", value_delimiter = ',', value_parser = parse_type)]
     types: Vec<String>,
-    /// Go on with new events.
+    /// Follow new events.
     #[arg(short, long)]
     follow: bool,
 }
 
-/// Accepts the event types that this client knows. A newer daemon may have more.
+/// Accepts the event types that this client knows. A newer daemon may support more.
 fn parse_type(name: &str) -> Result<String, String> {
     let known = audit_type(name.trim());
     known
@@ -70,7 +70,7 @@ pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(
     }
 }
 
-/// The followed audit log. Its request remembers how far the log was read.
+/// The audit log stream for `-f`. Its request tracks the current read position.
 struct Log {
     request: AuditQueryRequest,
 }
@@ -88,8 +88,8 @@ impl Resumable for Log {
 
     async fn open(&mut self, client: &Client, deadline: Deadline) -> Result<Events<AuditQueryResponse>, UserError> {
         if self.request.after.is_some() {
-            // A resumed stream continues after the last event. `since_ms` could hide events
-            // that came while the daemon was away.
+            // A resumed stream continues after the last event. `since_ms` could hide events that occurred while the
+            // daemon was unreachable.
             self.request.since_ms = None;
         }
         client.audit(self.request.clone(), deadline).await

@@ -1,7 +1,7 @@
-//! `backup`: writes the whole state of the cluster to one file, or with the volumes to a directory. Its subcommands work
-//! on a repository.
+//! Implements `backup`, which writes the cluster state to a file, or the state and the volumes to a directory. Its
+//! subcommands operate on a backup repository.
 //!
-//! The file appears under its name only when it is complete and its checksum is right.
+//! The file is renamed to its final name only after it is complete and its checksum is verified.
 
 mod events;
 mod images;
@@ -30,7 +30,7 @@ use crate::invocation::Invocation;
 use crate::printer::Format;
 use crate::view::backup::Backup;
 
-/// Default deadline, for the whole file.
+/// Default timeout for writing the entire file.
 const WHOLE: Duration = Duration::from_secs(300);
 
 /// Arguments of `backup`.
@@ -47,7 +47,7 @@ pub struct Arguments {
 
 #[derive(Debug, Args)]
 struct Export {
-    /// Where to write the backup; --output does the same when it names no format.
+    /// Write the backup to this file (or pass the path to --output).
     #[arg(long, value_name = "PATH", required_unless_present = "dir", conflicts_with_all = ["dir", "keep", "no_volumes", "freeze"])]
     file: Option<PathBuf>,
     #[command(flatten)]
@@ -56,41 +56,41 @@ struct Export {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Give the cluster a restic repository, and begin nightly backups.
+    /// Set up a restic repository and start nightly backups.
     Init(repository::Init),
-    /// Change when backups are made, what they have, and how long they stay.
+    /// Change the backup schedule, contents and retention.
     #[command(alias = "set")]
     Configure(settings::Arguments),
-    /// Show the schedules, failures, and the age of each volume's backup.
+    /// Show schedules, failures and each volume's backup age.
     Status,
-    /// Make a backup in the repository now.
+    /// Back up to the repository now.
     Now {
-        /// The deployments; by default all.
+        /// Deployments to back up [default: all].
         deployments: Vec<String>,
     },
     /// List the backups in the repository.
     #[command(visible_alias = "ls")]
     List {
-        /// Only those of this deployment.
+        /// Only list backups of this deployment.
         deployment: Option<String>,
     },
-    /// Take volumes back in time, or bring back those of a dead server.
+    /// Restore volumes to an earlier state, or from a dead node.
     Restore(restore::Arguments),
-    /// Restore a backup to a throw-away place, and list its content.
+    /// Test a restore in a temporary location; list the contents.
     Verify(verify::Arguments),
-    /// Delete the backups that need not stay; this also runs each day.
+    /// Delete backups past their retention (also runs daily).
     Prune,
-    /// Write nothing to the repository until `resume`.
+    /// Stop writing to the repository until `resume`.
     Pause,
-    /// Go on with backups after `pause`, or after a restore of the cluster.
+    /// Resume backups after `pause` or a cluster restore.
     Resume {
-        /// Do not ask.
+        /// Do not prompt for confirmation.
         #[arg(long)]
         yes: bool,
     },
     /// Export the cluster to a backup file or a backup set, without restic.
     Export(Export),
-    /// Without a repository: have this node write backup sets to a directory.
+    /// Schedule backups to a local directory, without a repository.
     Schedule(schedule::Arguments),
 }
 
@@ -125,7 +125,8 @@ async fn export(arguments: &Export, invocation: &Invocation<'_>) -> Result<(), F
     invocation.printer().show(&backup)
 }
 
-/// Also returns the names of the images that the state needs and no registry has, by their digests.
+/// Writes the backup file. Also returns the names, keyed by digest, of the images that the state references and that no
+/// registry has.
 async fn write(
     client: &Client,
     file: &Path,
@@ -179,7 +180,7 @@ fn cannot_write(path: &Path, error: &io::Error) -> UserError {
         .with("path", path.display())
 }
 
-/// Turns `backup --output <path>` into `backup --file <path>`, unless the value is an output format.
+/// Rewrites `backup --output <path>` as `backup --file <path>`, unless the value is an output format.
 pub fn destination_as_file(arguments: &[OsString]) -> Vec<OsString> {
     if !arguments.iter().any(|word| word == "backup") {
         return arguments.to_vec();

@@ -1,4 +1,4 @@
-//! `certificate`: lists the certificates of domains, adds and removes custom ones, and makes the internal authority.
+//! Implements `certificate`, which lists TLS certificates, adds and removes custom ones, and creates the internal CA.
 
 use std::path::PathBuf;
 
@@ -14,36 +14,37 @@ use crate::invocation::Invocation;
 use crate::secret::read_whole;
 use crate::view::certificate::{Action, Changed, List, Root};
 
-/// The commands below `certificate`.
+/// Subcommands of `certificate`.
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// The certificate of each domain, or why it has none.
+    /// Show each domain's certificate, or why it has none.
     #[command(alias = "ls")]
     List,
-    /// Serve a certificate of your own for the domains in it, or replace it.
+    /// Add or replace a custom certificate for its domains.
     Add {
         /// PEM file with the certificate, followed by its intermediates.
         chain: PathBuf,
-        /// PEM file with the private key; - is standard input [default: in CHAIN].
+        /// PEM private key file, or - for standard input [default: CHAIN].
         key: Option<PathBuf>,
     },
-    /// Remove a certificate that was added.
+    /// Remove a custom certificate.
     #[command(alias = "rm")]
     Remove {
-        /// Its first domain.
+        /// The certificate's first domain.
         domain: String,
     },
-    /// Order again now, after the cause of a failure is mended.
+    /// Retry a failed certificate order now, after fixing it.
     Retry {
         /// The domain.
         domain: String,
     },
-    /// Make the authority for `tls: internal`, and print its root.
+    /// Create the CA for `tls: internal` and print its certificate.
     Authority {
-        /// The domains that it may sign for, with all names below them: lan,home.arpa. Without this, the present root is printed.
+        /// Domains the CA may sign for, including subdomains: lan,home.arpa. If omitted, print the current root
+        /// certificate.
         #[arg(long, value_delimiter = ',')]
         domains: Vec<String>,
-        /// Replace the present authority. Every client then needs the new root.
+        /// Replace the current CA; all clients then need the new certificate.
         #[arg(long, requires = "domains")]
         replace: bool,
     },

@@ -1,4 +1,5 @@
-//! `cluster`: makes a cluster with `init` and prints its `status`. The other subcommands have their own files.
+//! Implements `cluster init`, which creates a cluster, and `cluster status`. The other subcommands have their own
+//! files.
 
 use std::path::PathBuf;
 
@@ -16,39 +17,39 @@ use crate::view::cluster::Cluster;
 use crate::view::init::Initialized;
 use crate::wait::daemon_ready;
 
-/// Commands about the cluster.
+/// Subcommands of `cluster`.
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Make this node the first of a new cluster.
+    /// Create a cluster with this node as its first member.
     Init(InitArguments),
-    /// Leader, log and nodes.
+    /// Show the leader, the Raft log and the nodes.
     Status,
-    /// Change settings that all nodes share.
+    /// Change cluster-wide settings.
     Set(super::settings::Arguments),
-    /// The settings that all nodes share.
+    /// Show cluster-wide settings.
     Settings,
-    /// Make this node the only member of its cluster, whose majority is lost for good; jacod is stopped meanwhile.
+    /// Recover from permanent quorum loss by making this node the only member; temporarily stops jacod.
     Recover(super::recover::Arguments),
-    /// Bring the nodes together after all their addresses have changed; on any one of them.
+    /// Reconnect the nodes after all their addresses changed; run on any one node.
     Readdress(super::readdress::Arguments),
-    /// Install a release on all nodes, one after the other.
+    /// Upgrade all nodes, one at a time.
     Upgrade(super::self_upgrade::Source),
-    /// Seal everything with a new data key.
+    /// Re-encrypt all secrets with a new data key.
     RotateKey,
-    /// Replace the certificate authority: when a disk of a node, or a copy of one, may be in other hands.
+    /// Replace the cluster CA after a node's disk, or a copy of it, may have leaked.
     RotateCa(super::rotate_ca::Arguments),
 }
 
 /// Flags of `cluster init`.
 #[derive(Debug, Args)]
 pub struct InitArguments {
-    /// Name of the cluster [default: its id].
+    /// Cluster name [default: the cluster ID].
     #[arg(long, default_value = "", hide_default_value = true)]
     name: String,
-    /// Write a context for remote use to this file: server, CA and a client certificate; `jaco context import` reads it.
+    /// Write a file for `jaco context import` with the server address, CA and a client certificate.
     #[arg(long, value_name = "PATH")]
     context_file: Option<PathBuf>,
-    /// Do not make systemd start jacod at boot.
+    /// Do not enable jacod to start at boot.
     #[arg(long)]
     no_systemd_enable: bool,
 }
@@ -81,7 +82,7 @@ async fn init(arguments: &InitArguments, invocation: &Invocation<'_>) -> Result<
     };
     let (answer, settled) = match client.cluster_init(request, deadline).await {
         Ok(answer) => (answer, daemon_ready::until_initialized(invocation, deadline).await.map(|_| ())),
-        // Only this process knows the secrets: if the cluster was made, they must still be printed.
+        // Only this process knows the secrets, so if the cluster was created, they must still be printed.
         Err(error) if error.code == ErrorCode::OutcomeUnknown => {
             let Ok(status) = daemon_ready::until_initialized(invocation, deadline).await else {
                 return Err(error.into());
@@ -124,7 +125,7 @@ fn signed(answer: &InitResponse) -> Signed {
     Signed {
         cluster_id: answer.cluster_id.clone(),
         cluster_name: answer.cluster_name.clone(),
-        // The node's certificate is valid for this address.
+        // The node certificate is valid for this address.
         servers: vec![answer.grpc_address.clone()],
         ca_certificate: answer.ca_certificate.clone(),
         certificate: answer.operator_certificate.clone(),

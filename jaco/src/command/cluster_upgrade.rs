@@ -1,6 +1,6 @@
-//! `cluster upgrade`: has each node install a release, one after the other and the leader last.
+//! Implements `cluster upgrade`, which installs a release on one node at a time, with the leader last.
 //!
-//! Each node judges its own upgrade and goes back by itself, so this command may be interrupted and run again.
+//! Each node verifies its own upgrade and rolls back automatically, so this command can be interrupted and run again.
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ use crate::progress::Meter;
 use crate::view::facts::{UpgradedNode, UpgradedNodes};
 use crate::view::simple::Listing;
 
-/// Default deadline for each node. The leader has ended a turn before that.
+/// Default timeout per node. The leader releases a node's upgrade lock before this expires.
 const EACH_NODE: Duration = Duration::from_secs(720);
 
 pub async fn run(source: &Source, invocation: &Invocation<'_>) -> Result<(), Failure> {

@@ -1,4 +1,4 @@
-//! `completions`: prints the script by which a shell completes `jaco` commands.
+//! Implements `completions`, which prints a shell completion script.
 
 use clap::{Args, ValueEnum};
 use clap_complete::env::{Bash, EnvCompleter, Fish, Zsh};
@@ -13,23 +13,23 @@ use crate::terminal::Screen;
 /// Arguments of `completions`.
 #[derive(Debug, Args)]
 pub struct Arguments {
-    /// The shell.
+    /// The shell to generate the script for.
     #[arg(value_enum)]
     shell: Shell,
 }
 
-/// Shells with a script.
+/// The supported shells.
 #[derive(Debug, Clone, Copy, ValueEnum)]
 enum Shell {
-    /// Put it into /etc/bash_completion.d/jaco.
+    /// Install as /etc/bash_completion.d/jaco.
     Bash,
-    /// Put it into a directory of $fpath as _jaco.
+    /// Install as _jaco in a directory on $fpath.
     Zsh,
-    /// Put it into ~/.config/fish/completions/jaco.fish.
+    /// Install as ~/.config/fish/completions/jaco.fish.
     Fish,
 }
 
-/// The completion script of a shell.
+/// A shell completion script.
 #[derive(Debug, Serialize)]
 struct Script {
     shell: String,
@@ -41,7 +41,7 @@ impl Printable for Script {
         self.script.clone()
     }
 
-    /// A break would change the script.
+    /// Returns the script unwrapped, because a line break would change its meaning.
     fn on_screen(&self, _screen: &Screen) -> String {
         self.table()
     }
@@ -57,8 +57,7 @@ pub fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(), Fai
         Shell::Zsh => &Zsh,
         Shell::Fish => &Fish,
     };
-    // The script calls this program whenever the user presses Tab. So it can also complete the
-    // names of deployments and nodes.
+    // The script runs `jaco` whenever the user presses Tab, so it can also complete deployment and node names.
     let mut script = Vec::new();
     shell.write_registration(VARIABLE, "jaco", "jaco", "jaco", &mut script)?;
     let script = String::from_utf8_lossy(&script).into_owned();

@@ -1,4 +1,4 @@
-//! `context`: lists, selects and imports the contexts of the clusters file.
+//! Implements `context`, which lists, selects and imports the contexts in the clusters file.
 
 use std::path::{Path, PathBuf};
 
@@ -11,26 +11,26 @@ use crate::contexts::{self, Clusters, ContextFile};
 use crate::failure::Failure;
 use crate::invocation::Invocation;
 
-/// Commands about the clusters file. No daemon is asked.
+/// Subcommands of `context`. None of them contacts a daemon.
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// The contexts there are.
+    /// List contexts.
     #[command(aliases = ["ls", "get-contexts"])]
     List,
-    /// Use a context when none is named.
+    /// Set the current context.
     #[command(alias = "use-context")]
     Use {
-        /// The context.
+        /// Context name.
         name: String,
     },
-    /// Take in a context that `cluster init` or `token issue` wrote with --context-file.
+    /// Import a context written by `cluster init` or `token issue`.
     Import {
-        /// The file.
+        /// The file that was written with --context-file.
         file: PathBuf,
-        /// Another name for it here.
+        /// Import the context under this name.
         #[arg(long, value_name = "NAME")]
         name: Option<String>,
-        /// Replace the context of this name, whoever it is for.
+        /// Replace an existing context with this name, even if it differs.
         #[arg(long)]
         replace: bool,
     },
@@ -70,7 +70,8 @@ pub fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), Failure
     }
 }
 
-/// Refuses a name that cannot be used: the context's certificates go to a directory of this name beside the clusters file.
+/// Rejects an unusable name. The context's certificates are stored in a directory with this name, next to the clusters
+/// file.
 fn check_name(name: &str, clusters_file: &Path) -> Result<(), UserError> {
     if contexts::is_name(name) && clusters_file.file_name().is_none_or(|file| file != name) {
         return Ok(());
@@ -81,10 +82,11 @@ fn check_name(name: &str, clusters_file: &Path) -> Result<(), UserError> {
     Err(UserError::new(ErrorCode::Usage, text))
 }
 
-/// Refuses to replace a context by one for another cluster, identity or token: the old login would be lost.
+/// Rejects replacing a context with one for a different cluster, identity or token, because the old credentials would
+/// be lost.
 fn check_same_login(clusters: &Clusters, new: &ContextFile) -> Result<(), UserError> {
     let Some(known) = clusters.contexts.iter().find(|context| context.name == new.name) else { return Ok(()) };
-    // A context whose CA file cannot be read does not work any more, and may be replaced.
+    // A context whose CA file is unreadable no longer works, so it can be replaced.
     let authority = known.ca_cert_path.as_ref().and_then(|path| std::fs::read_to_string(path).ok());
     let is_same_cluster = authority.is_none_or(|authority| authority.trim() == new.ca_cert.trim());
     let identity = |certificate: Option<ClientCertificate>| certificate.map(|certificate| certificate.identity);

@@ -1,4 +1,4 @@
-//! `cp`: copies files between this machine and a container.
+//! Implements `cp`, which copies files between the local host and a container.
 
 mod untrusted;
 
@@ -22,13 +22,13 @@ Examples:
   jaco cp shop/db:/tmp/dump.sql .     from the first running replica
   jaco cp logo.png shop-web-1:/www    into one replica")]
 pub struct Arguments {
-    /// A file or directory: PATH, or REPLICA|DEPLOYMENT[/SERVICE]:PATH.
+    /// File or directory: PATH, or REPLICA|DEPLOYMENT[/SERVICE]:PATH.
     source: String,
-    /// The same. An existing directory gets the source as a child, or the content of `SOURCE/.`.
+    /// Same format. If it is an existing directory, the source is copied into it; `SOURCE/.` copies only the contents.
     destination: String,
 }
 
-/// The end of a source that means the content of a directory, and not the directory itself.
+/// The source suffix that selects a directory's contents rather than the directory itself.
 const CONTENT: &str = "/.";
 
 /// A path in a container.
@@ -39,7 +39,7 @@ struct Remote<'a> {
     path: &'a str,
 }
 
-/// As in `docker cp`, a path that begins with `.` or `/` is local whatever else it has.
+/// Parses a container path. As in `docker cp`, a path that starts with `.` or `/` is always local.
 fn remote(text: &str) -> Option<Remote<'_>> {
     if text.starts_with(['.', '/']) {
         return None;
@@ -71,7 +71,7 @@ pub(super) async fn copy(
     }
 }
 
-/// Unpacks into a new folder beside the destination, so that a copy that breaks off overwrites nothing.
+/// Extracts into a staging directory next to the destination, so that an interrupted copy overwrites nothing.
 async fn download(
     place: Place,
     from: Remote<'_>,
@@ -131,7 +131,7 @@ fn pack(source: &Path, name: &Path, output: impl io::Write) -> io::Result<()> {
     archive.finish()
 }
 
-/// Moves the copy into place. Links are never followed, so a container cannot make it write elsewhere.
+/// Moves the copy into place. Symlinks are never followed, so a container cannot redirect the writes.
 fn merge(from: &Path, to: &Path) -> io::Result<()> {
     let is_real_directory = |path: &Path| path.symlink_metadata().is_ok_and(|found| found.is_dir());
     if is_real_directory(from) && is_real_directory(to) {

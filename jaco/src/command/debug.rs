@@ -1,4 +1,4 @@
-//! `debug`: collects diagnostics of the cluster and its nodes in one file, without secrets.
+//! Implements `debug`, which collects cluster and node diagnostics into one archive that contains no secrets.
 //!
 //! Manifests and environment variables are not requested. Each daemon decides what is safe to send.
 
@@ -31,24 +31,24 @@ use crate::view::node::Node as NodeView;
 use crate::view::replica_detail;
 use crate::view::status::Status;
 
-/// Default deadline of the whole command.
+/// Default timeout for the whole command.
 const WHOLE: Duration = Duration::from_secs(60);
-/// Deadline of the requests to one node.
+/// Timeout for the requests to one node.
 const PER_NODE: Duration = Duration::from_secs(20);
-/// Deadline of each request about the cluster, and of each check of this machine.
+/// Timeout for each cluster request and each local host check.
 const PER_STEP: Duration = Duration::from_secs(10);
-/// Lines of the journal in the bundle, the newest.
+/// How many of the newest journal lines the bundle includes.
 const JOURNAL_LINES: &str = "5000";
-/// Events of the audit log in the bundle, the newest.
+/// How many of the newest audit events the bundle includes.
 const EVENTS: usize = 2_000;
 
 /// Arguments of `debug`.
 #[derive(Debug, Args)]
 pub struct Arguments {
-    /// Where to write the bundle [default: jaco-debug-<name>-<time>.tar.gz here].
+    /// Output file [default: ./jaco-debug-<name>-<time>.tar.gz].
     #[arg(long, value_name = "PATH")]
     file: Option<PathBuf>,
-    /// Only of this node; may be given several times [default: all that answer].
+    /// Only collect from this node (repeatable) [default: all that respond].
     #[arg(long = "node", value_name = "HOSTNAME")]
     nodes: Vec<String>,
 }
@@ -83,7 +83,7 @@ async fn connect(invocation: &Invocation<'_>, deadline: Deadline) -> Result<(Cli
     Ok((client, cluster))
 }
 
-/// Collects what this machine tells without its daemon: a daemon that does not start is when a bundle is needed most.
+/// Collects local host diagnostics without the daemon. A bundle is needed most when the daemon does not start.
 async fn collect_without_daemon(
     arguments: &Arguments,
     invocation: &Invocation<'_>,
@@ -99,14 +99,14 @@ async fn collect_without_daemon(
 /// The file that the bundle is written to.
 struct Target {
     path: PathBuf,
-    /// Name of the folder in the bundle.
+    /// Name of the top-level directory in the bundle.
     name: String,
     /// Seconds since the Unix epoch.
     seconds: u64,
 }
 
 impl Target {
-    /// Errors: `usage` when the file exists.
+    /// Chooses the output file. Fails with `usage` if it already exists.
     fn choose(arguments: &Arguments, cluster: &str) -> Result<Target, UserError> {
         let seconds = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_secs();
         let name = file_name(cluster, seconds);
@@ -148,7 +148,7 @@ impl Target {
     }
 }
 
-/// A deadline after the time `part`, but no later than the deadline of the command.
+/// Returns a deadline `part` from now, but no later than the command's deadline.
 fn within(deadline: Deadline, part: Duration) -> Deadline {
     Deadline::after(deadline.left().map_or(part, |left| left.min(part)))
 }
@@ -160,7 +160,7 @@ fn file_name(cluster: &str, seconds: u64) -> String {
     format!("jaco-debug-{name}-{time}")
 }
 
-/// Host names of the nodes to ask. An empty name means the node that this client is connected to.
+/// Returns the hostnames of the nodes to query. An empty name means the node that this client is connected to.
 fn targets(cluster: &ClusterStatusResponse, wanted: &[String]) -> Result<BTreeSet<String>, UserError> {
     let known: BTreeSet<&str> = cluster.nodes.iter().map(|node| node.hostname.as_str()).collect();
     if let Some(unknown) = wanted.iter().find(|name| !known.contains(name.as_str())) {
@@ -174,7 +174,7 @@ fn targets(cluster: &ClusterStatusResponse, wanted: &[String]) -> Result<BTreeSe
     })
 }
 
-/// The answers of one node.
+/// The responses from one node.
 struct Answers {
     target: String,
     diagnosis: Result<DiagnoseResponse, UserError>,
@@ -190,9 +190,9 @@ async fn ask(client: Client, target: String, deadline: Deadline) -> Answers {
     Answers { target, diagnosis, status: status.and_then(NodeView::try_from) }
 }
 
-/// Asks all nodes at once.
+/// Queries all nodes concurrently.
 ///
-/// Errors: a refusal such as `permission_denied`, when no node sent its diagnostics.
+/// Fails with an authorization error such as `permission_denied` if one occurred and no node sent its diagnostics.
 async fn collect_nodes(
     client: &Client,
     targets: BTreeSet<String>,
@@ -234,7 +234,7 @@ async fn collect_nodes(
     }
 }
 
-/// Adds a result as JSON, or the text of its error.
+/// Adds a result as JSON, or its error as text.
 fn add_result<T: Serialize>(bundle: &mut Bundle, path: &str, value: Result<T, UserError>) -> Result<(), UserError> {
     match value {
         Ok(value) => bundle.add_json(&format!("{path}.json"), &value),
@@ -256,7 +256,7 @@ async fn collect_cluster(
     add_result(bundle, "cluster/audit", events(client, within(deadline, PER_STEP)).await)
 }
 
-/// The newest events of the audit log.
+/// Returns the newest audit events.
 async fn events(client: &Client, deadline: Deadline) -> Result<Vec<Event>, UserError> {
     let mut stream = client.audit(AuditQueryRequest::default(), deadline).await?;
     let mut events = Vec::new();
@@ -267,7 +267,7 @@ async fn events(client: &Client, deadline: Deadline) -> Result<Vec<Event>, UserE
     Ok(events.split_off(events.len().saturating_sub(EVENTS)))
 }
 
-/// Adds the checks of `doctor` for this machine, and the daemon's journal, which also covers its earlier runs.
+/// Adds the `doctor` checks for this host, and the daemon's journal, which also covers its earlier runs.
 async fn collect_machine(invocation: &Invocation<'_>, bundle: &mut Bundle) -> Result<(), UserError> {
     let config = invocation.daemon_config().unwrap_or_else(|| DEFAULT_PATH.into());
     let paths = Paths { config, data_dir: None, docker_socket: None };
@@ -276,7 +276,7 @@ async fn collect_machine(invocation: &Invocation<'_>, bundle: &mut Bundle) -> Re
     add_result(bundle, "machine/doctor", report.map(|facts| Report::new(evaluate(&facts))))?;
     let mut journal = Command::new("journalctl");
     journal.args(["-u", "jaco", "-n", JOURNAL_LINES, "--no-pager", "-o", "short-iso-precise"]).kill_on_drop(true);
-    // Without a journal the bundle has only the log of the daemon's current run, which the daemon itself sends.
+    // Without a journal, the bundle has only the log of the daemon's current run, which the daemon sends itself.
     match Deadline::after(PER_STEP).limit(journal.output()).await {
         Some(Ok(output)) if output.status.success() => bundle.add("machine/journal.txt", &output.stdout),
         Some(_) | None => Ok(()),

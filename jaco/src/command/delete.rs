@@ -1,4 +1,4 @@
-//! `delete`: deletes a deployment.
+//! Implements `delete`, which deletes a deployment.
 
 use clap::Args;
 use jaco_proto::v1::DeleteRequest;
@@ -19,7 +19,7 @@ Examples:
 pub struct Arguments {
     /// The deployment.
     deployment: String,
-    /// Wait until its containers are gone.
+    /// Wait until its containers are removed.
     #[arg(long)]
     wait: bool,
 }

@@ -1,4 +1,4 @@
-//! `doctor`: checks that this machine has everything that a node needs.
+//! Implements `doctor`, which checks that the local host meets the requirements for a node.
 
 use std::path::{Path, PathBuf};
 
@@ -13,18 +13,18 @@ use crate::invocation::Invocation;
 /// Arguments of `doctor`.
 #[derive(Debug, Args)]
 pub struct Arguments {
-    /// The daemon's configuration (or JACO_CONFIG) [default: /etc/jaco/jacod.yaml].
+    /// jacod config file (or JACO_CONFIG) [default: /etc/jaco/jacod.yaml].
     #[arg(long, value_name = "PATH")]
     config: Option<PathBuf>,
-    /// The daemon's data directory [default: the configuration's].
+    /// jacod data directory [default: from the config file].
     #[arg(long, value_name = "PATH")]
     data_dir: Option<PathBuf>,
-    /// The container engine's socket [default: the configuration's].
+    /// Docker socket [default: from the config file].
     #[arg(long, value_name = "PATH")]
     docker_socket: Option<PathBuf>,
 }
 
-/// The exit code when something essential is missing.
+/// The exit code when a requirement is not met.
 const MISSING: u8 = 1;
 
 pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(), Failure> {
@@ -38,7 +38,7 @@ pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(
     if report.healthy { Ok(()) } else { Err(Failure::Code(MISSING)) }
 }
 
-/// Has the daemon of this machine test its mesh.
+/// Has the local daemon test its mesh connections.
 async fn test_mesh(invocation: &Invocation<'_>) -> Result<CheckMeshResponse, UserError> {
     let unreachable =
         |_| UserError::new(jaco_types::ErrorCode::Unreachable, "see `systemctl status jaco`, and run this as root");

@@ -1,6 +1,6 @@
-//! `events`: prints what happened to deployments, replicas and nodes.
+//! Implements `events`, which prints deployment, replica and node events.
 //!
-//! The events come from the audit log and from the last states that the cluster keeps of each replica.
+//! Events come from the audit log and from the recent state history that the cluster keeps for each replica.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -19,10 +19,10 @@ use crate::status_stream::StatusStream;
 use crate::text::parse_duration;
 use crate::view::event::{Event, List};
 
-/// With `-f`, an event without a change of a deployment is printed after this time at the latest.
+/// With `-f`, the maximum delay before an event is printed if it changes no deployment.
 const TICK: Duration = Duration::from_secs(5);
 
-/// Deadline of each single call while following.
+/// Timeout for each request while following.
 const CALL: Duration = Duration::from_secs(10);
 
 /// Arguments of `events`.
@@ -36,13 +36,13 @@ Examples:
 Of each replica the last ten states are kept. `jaco audit` has who changed what,
 for as long as it is kept.")]
 pub struct Arguments {
-    /// Only of this deployment, or of one of its services [default: everything].
+    /// Only show events of this deployment or service [default: all].
     #[arg(value_name = "DEPLOYMENT[/SERVICE]", value_parser = parse_deployment_or_service)]
     target: Option<ServiceReference>,
-    /// How far back, for example 30m or 7d.
+    /// Only show events newer than this, such as 30m or 7d.
     #[arg(long, value_name = "DURATION", default_value = "1h", value_parser = parse_duration)]
     since: Duration,
-    /// Go on with new events.
+    /// Follow new events.
     #[arg(short, long)]
     follow: bool,
 }
@@ -69,24 +69,24 @@ pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(
         };
         match log.new_events(&snapshot?.replicas, Deadline::after(CALL)).await {
             Ok(news) => news.iter().try_for_each(|event| printer.item(event))?,
-            // The next snapshot waits for the daemon; then the missed events are read.
+            // The next snapshot waits for the daemon to return, and the missed events are read then.
             Err(error) if is_lost(&error) => {}
             Err(error) => return Err(error.into()),
         }
     }
 }
 
-/// Reads events, and remembers which ones were printed already.
+/// Reads events and tracks which ones were already printed.
 struct Log<'a> {
     client: &'a Client,
-    /// An empty name stands for all deployments, or all services.
+    /// An empty name matches all deployments or all services.
     target: StatusRequest,
     since: Duration,
-    /// Older states of replicas are left out; milliseconds since the Unix epoch.
+    /// Replica states older than this are skipped. Milliseconds since the Unix epoch.
     not_before_ms: u64,
     /// The last audit event that was read.
     reached: Option<AuditPosition>,
-    /// Time of the last printed state of each replica; milliseconds since the Unix epoch.
+    /// The time of each replica's last printed state, in milliseconds since the Unix epoch.
     printed: BTreeMap<String, u64>,
 }
 
@@ -103,7 +103,7 @@ impl<'a> Log<'a> {
         }
     }
 
-    /// The events since the last call, oldest first.
+    /// Returns the events since the last call, oldest first.
     async fn new_events(&mut self, replicas: &[Replica], deadline: Deadline) -> Result<Vec<Event>, UserError> {
         let mut events: Vec<Event> = self.audit(deadline).await?.into_iter().map(Event::from).collect();
         for replica in replicas {
@@ -137,11 +137,11 @@ impl<'a> Log<'a> {
         Ok(events)
     }
 
-    /// An event of a whole deployment concerns each of its services.
+    /// Returns whether an event matches the target. A deployment-wide event applies to each of its services.
     fn is_wanted(&self, event: &AuditEvent) -> bool {
         let StatusRequest { deployment, service } = &self.target;
         let is_of_deployment = deployment.is_empty() || event.payload.get("deployment") == Some(deployment);
-        // An abort names the service that has caused it, and takes all services back.
+        // An abort names the service that caused it, but rolls back all services.
         let is_abort = event.r#type == "rollout_aborted";
         let is_of_service = service.is_empty() || event.payload.get("service").is_none_or(|name| name == service);
         is_of_deployment && (is_abort || is_of_service)

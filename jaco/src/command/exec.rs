@@ -1,4 +1,4 @@
-//! `exec` and `run`: run a command in a running or a new container, with or without a terminal.
+//! Implements `exec` and `run`, which run a command in a running or a new container, with or without a TTY.
 
 use std::io::{self, IsTerminal, Read, Write};
 
@@ -22,10 +22,10 @@ use crate::transfer::Place;
 pub struct Arguments {
     #[command(flatten)]
     options: Options,
-    /// A replica's id, or a deployment or service, of which the first running replica is taken.
+    /// Replica ID, or a deployment or service (its first running replica).
     #[arg(value_name = "REPLICA|DEPLOYMENT[/SERVICE]")]
     target: String,
-    /// The program and its arguments.
+    /// The command and its arguments.
     #[arg(value_name = "COMMAND", required = true, num_args = 1.., trailing_var_arg = true, allow_hyphen_values = true)]
     command: Vec<String>,
 }
@@ -35,41 +35,41 @@ pub struct Arguments {
 pub struct RunArguments {
     #[command(flatten)]
     options: Options,
-    /// What compose users type; it is always so.
+    /// Accepted for Docker Compose compatibility; always in effect.
     #[arg(long, hide = true)]
     rm: bool,
-    /// The service whose image, volumes, secrets and networks it gets.
+    /// Service whose image, volumes, secrets and networks to use.
     #[arg(value_name = "DEPLOYMENT[/SERVICE]")]
     target: String,
-    /// Replaces the service's command; the entrypoint stays.
+    /// Override the service's command; the entrypoint is kept.
     #[arg(value_name = "COMMAND", trailing_var_arg = true, allow_hyphen_values = true)]
     command: Vec<String>,
 }
 
 #[derive(Debug, Args)]
 pub struct Options {
-    /// Pass standard input on.
-    // `-T` is what compose users type before a pipe.
+    /// Forward standard input to the command.
+    // Docker Compose users pass `-T` when they pipe input.
     #[arg(short, long, short_alias = 'T')]
     interactive: bool,
-    /// Run the command in a terminal.
+    /// Allocate a pseudo-TTY.
     #[arg(short, long)]
     tty: bool,
-    /// User name or id, with an optional :group [default: that of the container].
+    /// User name or UID, with optional :group [default: the container's].
     #[arg(short, long, value_name = "USER")]
     user: Option<String>,
-    /// Directory to run it in [default: that of the container].
+    /// Working directory [default: the container's].
     #[arg(short, long, value_name = "PATH")]
     workdir: Option<String>,
-    /// A further environment variable; repeatable.
+    /// Set an environment variable (repeatable).
     #[arg(short, long, value_name = "NAME=VALUE", value_parser = parse_variable)]
     env: Vec<String>,
 }
 
-/// Largest number of bytes of standard input in one message.
+/// Maximum number of standard input bytes per message.
 const PIECE: usize = 32 * 1024;
 
-/// Exit code of a program that a signal ended: 128 and the signal's number.
+/// Exit codes of a process terminated by a signal: 128 plus the signal number.
 const HUNG_UP: u8 = 129;
 const TERMINATED: u8 = 143;
 
@@ -125,13 +125,14 @@ pub(super) async fn start(
     };
     let client = invocation.connect().await?;
     let (sender, answers) = place.exec(&client, start, invocation.deadline(NORMAL)).await?;
-    // The terminal is restored when this function ends or is cancelled, such as by SIGINT.
+    // The terminal is restored when this function returns or is canceled, for example by SIGINT.
     let _raw = (has_terminal && options.interactive).then(RawTerminal::begin).transpose()?;
     let sizes = has_terminal.then(|| sender.downgrade());
-    // Without `-i` only new sizes of the terminal are sent. This sender keeps the stream of requests open for them.
+    // Without `-i`, only terminal resizes are sent. This sender keeps the request stream open for them.
     let _open = (has_terminal && !options.interactive).then(|| sender.clone());
     if options.interactive {
-        // Reading standard input cannot be cancelled. In a separate thread it does not keep the program from ending.
+        // A read from standard input cannot be canceled. In a separate thread, it does not prevent the process from
+        // exiting.
         std::thread::spawn(move || send_input(&sender));
     } else {
         drop(sender);
@@ -139,17 +140,17 @@ pub(super) async fn start(
     relay(answers, sizes, is_one_off).await
 }
 
-/// The size that is assumed for a terminal that does not report one.
+/// The size assumed for a terminal that does not report one.
 const DEFAULT_SIZE: TerminalSize = TerminalSize { columns: 80, rows: 24 };
 
-/// Sends standard input until the input or the command ends.
+/// Forwards standard input until EOF or until the command exits.
 fn send_input(sender: &Sender<ExecRequest>) {
     let mut piece = vec![0; PIECE];
     loop {
         let count = match io::stdin().lock().read(&mut piece) {
             Ok(count) => count,
             Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
-            // An error ends the input, for example when the terminal was closed.
+            // Treat an error, such as a closed terminal, as EOF.
             Err(_) => 0,
         };
         let Some(read) = piece.get(..count).filter(|read| !read.is_empty()) else { return };
@@ -160,8 +161,8 @@ fn send_input(sender: &Sender<ExecRequest>) {
     }
 }
 
-/// Prints the command's output and sends new sizes of the terminal, until the command ends.
-/// This program then ends with the same exit code.
+/// Prints the command's output and forwards terminal resizes until the command exits. `jaco` then exits with the same
+/// code.
 async fn relay(
     mut answers: Events<ExecResponse>,
     sizes: Option<WeakSender<ExecRequest>>,
@@ -183,7 +184,7 @@ async fn relay(
             _ = terminated.recv() => return Err(Failure::Code(TERMINATED)),
         };
         match answer.map_err(|error| with_container(error, &container))?.map(|answer| answer.event) {
-            // A one-off container ends with the connection, so no error needs to name it.
+            // A one-off container stops when the connection closes, so errors do not need to name it.
             Some(Some(exec_response::Event::Started(_))) if is_one_off => {}
             Some(Some(exec_response::Event::Started(started))) => container = started,
             Some(Some(exec_response::Event::Stdout(bytes))) => write(&mut io::stdout().lock(), &bytes)?,
@@ -192,7 +193,7 @@ async fn relay(
             Some(Some(exec_response::Event::ExitCode(code))) => {
                 return Err(Failure::Code(u8::try_from(code).unwrap_or(u8::MAX)));
             }
-            // Events of other actions, or of newer daemons.
+            // Events for other actions, or from newer daemons.
             Some(None | Some(exec_response::Event::Progress(_))) => {}
             None => {
                 let error = UserError::new(ErrorCode::Unreachable, "the daemon ended the session");
@@ -218,7 +219,7 @@ fn send_size(sizes: Option<&WeakSender<ExecRequest>>) {
     }
 }
 
-/// Adds to an error that the command may still run, as the end of the connection does not stop it.
+/// Adds a hint that the command may still be running, because closing the connection does not stop it.
 fn with_container(error: UserError, container: &ExecStarted) -> UserError {
     if container.replica_id.is_empty() || error.code == ErrorCode::DockerError {
         return error;

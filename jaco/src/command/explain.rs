@@ -1,4 +1,4 @@
-//! `explain`: says why the cluster does something.
+//! Implements `explain`, which explains replica placement and connectivity.
 
 use clap::{Args, Subcommand};
 use jaco_proto::v1::{ConnectionResult, ExplainConnectionRequest, ExplainRequest};
@@ -12,23 +12,23 @@ use crate::view::connection::Connection;
 #[derive(Debug, Args)]
 #[command(subcommand_negates_reqs = true)]
 pub struct Arguments {
-    /// A replica, or deployment/service: why it is on its node, and what each other node lacks.
+    /// Replica or deployment/service: show why it runs on its node, and why each other node does not fit.
     #[arg(required = true)]
     replica: Option<String>,
     #[command(subcommand)]
     command: Option<Command>,
 }
 
-/// The commands below `explain`.
+/// Subcommands of `explain`.
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Whether one replica may reach another, and whether it does. Exit code 1 if it gets no answer.
+    /// Check whether one replica is allowed and able to reach another. Exits with code 1 if there is no response.
     Connection {
-        /// A replica, or deployment/service.
+        /// Source replica or deployment/service.
         from: String,
-        /// A replica, or deployment/service.
+        /// Destination replica or deployment/service.
         to: String,
-        /// Try this TCP port instead of a ping.
+        /// Connect to this TCP port instead of sending a ping.
         #[arg(long, value_parser = clap::value_parser!(u16).range(1..))]
         port: Option<u16>,
     },

@@ -1,4 +1,4 @@
-//! `get`: prints deployments, replicas or routes in detail.
+//! Implements `get`, which prints details of deployments, replicas or routes.
 
 use clap::{Args, Subcommand};
 use jaco_proto::v1::{
@@ -11,27 +11,27 @@ use crate::failure::Failure;
 use crate::invocation::Invocation;
 use crate::view::{deployment, replica_detail, route};
 
-/// What to get.
+/// Subcommands of `get`.
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// All deployments.
+    /// List deployments.
     #[command(alias = "deploy")]
     Deployments,
-    /// One deployment with its services and manifests.
+    /// Show a deployment with its services and manifests.
     Deployment(DeploymentArguments),
-    /// All replicas.
+    /// List replicas.
     #[command(aliases = ["pods", "pod", "po", "containers"])]
     Replicas(ReplicasArguments),
-    /// One replica with its history.
+    /// Show a replica and its history.
     Replica {
-        /// Its id, for example shop-web-0.
+        /// Replica ID, such as shop-web-0.
         #[arg(value_name = "REPLICA")]
         id: String,
     },
-    /// All routes.
+    /// List routes.
     #[command(aliases = ["ingress", "ingresses", "ing"])]
     Routes(RoutesArguments),
-    /// The routes of one domain, in the order they are matched.
+    /// Show a domain's routes in matching order.
     Route {
         /// The domain.
         domain: String,
@@ -41,29 +41,29 @@ pub enum Command {
 /// Arguments of `get deployment`.
 #[derive(Debug, Args)]
 pub struct DeploymentArguments {
-    /// Its name.
+    /// Deployment name.
     #[arg(value_name = "DEPLOYMENT")]
     name: String,
-    /// A stored revision [default: the active one].
+    /// Show this stored revision [default: the active revision].
     #[arg(long, value_name = "N")]
     revision: Option<u64>,
 }
 
-/// Filters of `get replicas`.
+/// Filters for `get replicas`.
 #[derive(Debug, Args)]
 pub struct ReplicasArguments {
-    /// Only of this deployment.
+    /// Only list replicas of this deployment.
     #[arg(long, default_value = "", hide_default_value = true)]
     deployment: String,
-    /// Only of this service.
+    /// Only list replicas of this service.
     #[arg(long, default_value = "", hide_default_value = true)]
     service: String,
 }
 
-/// Filter of `get routes`.
+/// Filter for `get routes`.
 #[derive(Debug, Args)]
 pub struct RoutesArguments {
-    /// Only of this domain.
+    /// Only list routes for this domain.
     #[arg(long, default_value = "", hide_default_value = true)]
     domain: String,
 }

@@ -1,4 +1,4 @@
-//! `history`: lists the stored revisions of a deployment.
+//! Implements `history`, which lists the stored revisions of a deployment.
 
 use clap::Args;
 use jaco_proto::v1::HistoryRequest;

@@ -1,4 +1,4 @@
-//! `image`: lists the images of the cluster, and frees the room of those that it does not need.
+//! Implements `image`, which lists the cluster's images and removes unused ones to free disk space.
 
 use std::time::Duration;
 
@@ -13,25 +13,25 @@ use crate::view::facts::RemovedImage;
 use crate::view::image;
 use crate::view::simple::Sentence;
 
-/// A node has four minutes for its part.
+/// Default timeout for `image prune`. Each node is allowed four minutes.
 const PRUNE: Duration = Duration::from_secs(300);
 
-/// The commands below `image`.
+/// Subcommands of `image`.
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// The images of the kept revisions, their copies and users.
+    /// List images of retained revisions, with copies and users.
     #[command(alias = "ls")]
     List,
-    /// Remove the images that JACO brought and no revision needs.
+    /// Remove unused images that JACO added to the nodes.
     Prune {
         /// Only show what would be removed.
         #[arg(long)]
         dry_run: bool,
     },
-    /// Forget a pushed image; revisions keep theirs.
+    /// Remove a pushed image; existing revisions keep using it.
     #[command(alias = "rm")]
     Remove {
-        /// The tag under which it was pushed.
+        /// The tag that the image was pushed with.
         image: String,
     },
 }

@@ -1,4 +1,4 @@
-//! `job`: lists jobs and their runs, starts a run, and prints its log.
+//! Implements `job`, which lists jobs and their runs, starts a run, and prints its logs.
 
 use std::time::Duration;
 
@@ -18,37 +18,37 @@ use crate::view::job;
 use crate::view::log::Line;
 use crate::view::simple::Sentence;
 
-/// How often the log of an active run is read.
+/// How often the log of an active run is polled.
 const LOG_TICK: Duration = Duration::from_secs(1);
 
-/// The commands below `job`.
+/// Subcommands of `job`.
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// The jobs, or the runs of one.
+    /// List jobs, or the runs of one job.
     #[command(alias = "ls")]
     List {
         /// A deployment or one of its jobs [default: all].
         #[arg(value_name = "DEPLOYMENT[/JOB]", value_parser = parse_deployment_or_service)]
         target: Option<ServiceReference>,
     },
-    /// Run a job now, and print its log until it ends.
+    /// Run a job now and follow its logs until it finishes.
     Run {
         /// The job.
         #[arg(value_name = "DEPLOYMENT/JOB", value_parser = parse_job)]
         job: ServiceReference,
-        /// Only start it.
+        /// Start the run and return immediately.
         #[arg(long)]
         no_wait: bool,
     },
-    /// The output of a run.
+    /// Show the logs of a run.
     Logs {
         /// The job.
         #[arg(value_name = "DEPLOYMENT/JOB", value_parser = parse_job)]
         job: ServiceReference,
-        /// The number of the run [default: the latest].
+        /// Run number [default: the latest run].
         #[arg(long, value_name = "N")]
         run: Option<u32>,
-        /// Go on until the run ends.
+        /// Follow the logs until the run finishes.
         #[arg(short, long)]
         follow: bool,
     },
@@ -112,7 +112,7 @@ async fn start(
     Ok(())
 }
 
-/// The whole deployment is requested, because the job may be one of an aborted revision.
+/// Requests the whole deployment, because the job may belong to an aborted revision.
 fn request(job: &ServiceReference) -> StatusRequest {
     StatusRequest { deployment: job.deployment.clone(), service: String::new() }
 }
@@ -134,12 +134,12 @@ fn find_job<'a>(
 struct Wanted<'a> {
     job: &'a ServiceReference,
     number: Option<u32>,
-    /// A status before this log index does not have the run yet.
+    /// A status older than this Raft index does not include the run yet.
     index: u64,
     follow: bool,
 }
 
-/// Returns the run as it was before its last line was read.
+/// Prints a run's log, and returns the run's state from before its last line was read.
 async fn print_log(client: &Client, mut wanted: Wanted<'_>, invocation: &Invocation<'_>) -> Result<JobRun, Failure> {
     let mut statuses = StatusStream::new(client, request(wanted.job));
     let mut log = RunLog::default();

@@ -1,4 +1,4 @@
-//! `logs`: prints and searches what containers have printed, and follows it with `-f`.
+//! Implements `logs`, which prints, searches and follows container logs.
 
 mod lines;
 mod purge;
@@ -29,40 +29,41 @@ Examples:
 pub struct Arguments {
     #[command(subcommand)]
     command: Option<Command>,
-    /// A deployment, one of its services, or the id of a replica.
+    /// A deployment, one of its services, or a replica ID.
     #[arg(required = true, value_name = "DEPLOYMENT[/SERVICE]|REPLICA", value_parser = parse_deployment_or_service)]
     target: Option<ServiceReference>,
-    /// Go on with new lines.
+    /// Follow log output.
     #[arg(short, long)]
     follow: bool,
-    /// From an age such as 1h30m, or a time such as "2026-12-29 14:05" (UTC) [default: 5m; everything with --tail or a search].
+    /// Show logs since an age such as 1h30m, or a time such as "2026-12-29 14:05" (UTC) [default: 5m; all with --tail
+    /// or a search].
     #[arg(long, value_name = "TIME", value_parser = parse_since)]
     since: Option<Since>,
-    /// Before an age or a time.
+    /// Show logs before this age or time.
     #[arg(long, value_name = "TIME", value_parser = parse_time, conflicts_with = "follow")]
     until: Option<u64>,
-    /// At most this many lines of each replica, from the end, or `all`.
+    /// Number of lines to show from the end of each replica's log, or `all`.
     #[arg(short = 'n', long, value_name = "N", value_parser = parse_tail)]
     tail: Option<u32>,
-    /// Only what this revision has printed.
+    /// Only show logs from this revision.
     #[arg(long, value_name = "N", value_parser = parse_revision)]
     revision: Option<u64>,
-    /// Only lines with this text.
+    /// Only show lines that contain this text.
     #[arg(long, value_name = "TEXT", allow_hyphen_values = true)]
     grep: Option<String>,
-    /// The text is a regular expression.
+    /// Treat the --grep text as a regular expression.
     #[arg(short = 'E', long, requires = "grep")]
     regex: bool,
-    /// The text may be in any case.
+    /// Ignore case in the --grep text.
     #[arg(short, long, requires = "grep")]
     ignore_case: bool,
-    /// Only lines of JSON with this value, such as http.status=500.
+    /// Only show JSON lines with this field value, such as http.status=500.
     #[arg(long, value_name = "KEY=VALUE", value_parser = parse_field)]
     field: Vec<LogField>,
-    /// Whose lines, with commas; ingress has the answers with 5xx [default: containers].
+    /// Log sources, comma-separated; ingress logs 5xx responses [default: containers].
     #[arg(long, value_enum, value_delimiter = ',')]
     source: Vec<Source>,
-    /// Begin each line with its time.
+    /// Show timestamps.
     #[arg(short, long)]
     timestamps: bool,
 }
@@ -92,7 +93,7 @@ impl Source {
 
 #[derive(Debug, Clone, Copy)]
 enum Since {
-    /// It is counted on the daemon's clock.
+    /// Measured on the daemon's clock.
     Age(Duration),
     /// Milliseconds since the Unix epoch.
     Time(u64),
@@ -102,7 +103,7 @@ fn parse_since(text: &str) -> Result<Since, String> {
     parse_duration(text).map(Since::Age).or_else(|_| parse_time(text).map(Since::Time))
 }
 
-/// What `--tail all` stands for.
+/// The value that represents `--tail all`.
 const ALL_LINES: u32 = u32::MAX;
 
 fn parse_tail(text: &str) -> Result<u32, &'static str> {
@@ -121,7 +122,8 @@ fn parse_field(text: &str) -> Result<LogField, &'static str> {
     Ok(LogField { path: path.to_owned(), value: value.to_owned() })
 }
 
-/// The words of `logs purge …` as a call for the logs of a deployment of that name. It counts if they are no purge.
+/// Rewrites `logs purge …` as a request for the logs of a deployment named `purge`. Used if the words do not parse as a
+/// purge.
 pub fn purge_as_deployment(words: &[OsString]) -> Option<Vec<OsString>> {
     let at = words.windows(2).position(|pair| pair == ["logs", "purge"])? + 1;
     let mut words = words.to_vec();
@@ -130,13 +132,13 @@ pub fn purge_as_deployment(words: &[OsString]) -> Option<Vec<OsString>> {
     Some(words)
 }
 
-/// Default deadline without `--follow`.
+/// Default timeout without `--follow`.
 const WHOLE: Duration = Duration::from_secs(60);
-/// The same for a search, which may read all that is stored.
+/// Default timeout for a search, which may read all stored logs.
 const SEARCH: Duration = Duration::from_secs(600);
 
 impl Arguments {
-    /// The likely mistake in a search that finds nothing.
+    /// Returns a hint about the likely cause when a search finds nothing.
     fn hint_for_no_match(&self, now_ms: u64) -> &'static str {
         let looks_like_regex = |text: &String| ["|", ".*", "\\", "[0-9]"].iter().any(|sign| text.contains(sign));
         if matches!(self.since, Some(Since::Time(from_ms)) if from_ms > now_ms) {
@@ -152,7 +154,7 @@ impl Arguments {
         }
     }
 
-    /// Whether it chooses lines in a way that a release without stored logs would ignore.
+    /// Returns whether the arguments use filters that a release without stored logs would ignore.
     fn is_search(&self) -> bool {
         let has_time = self.until.is_some() || matches!(self.since, Some(Since::Time(_)));
         has_time || self.revision.is_some() || self.grep.is_some() || !self.field.is_empty() || !self.source.is_empty()
@@ -179,7 +181,7 @@ impl Arguments {
             is_expression: self.regex,
             ignores_case: self.ignore_case,
             fields: self.field.clone(),
-            // The flags of earlier releases alone must still fail for a deployment that is gone.
+            // With only the flags of earlier releases, the command must still fail for a deleted deployment.
             includes_removed: self.is_search(),
             after: None,
             sources: self.source.iter().map(|source| source.to_wire().into()).collect(),
@@ -196,7 +198,7 @@ impl Arguments {
     }
 }
 
-/// Prints the log of a sandbox from its beginning.
+/// Prints a sandbox's log from the beginning.
 pub(super) async fn of_sandbox(
     id: &str,
     follow: bool,
@@ -262,7 +264,7 @@ pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(
     Ok(())
 }
 
-/// Without a search, what is gone is not found, although its lines may be stored.
+/// Adds a hint that only a search finds deleted deployments and services, whose logs may still be stored.
 fn with_hint_for_removed(mut error: UserError, arguments: &Arguments) -> UserError {
     if matches!(error.code, ErrorCode::UnknownService | ErrorCode::DeploymentNotFound) && !arguments.is_search() {
         error.message += "; `--source containers,builds` also finds a deployment or service that is gone";
@@ -270,7 +272,7 @@ fn with_hint_for_removed(mut error: UserError, arguments: &Arguments) -> UserErr
     error
 }
 
-/// The request for a single replica, when no deployment has the given name but a replica has.
+/// Builds the request for a single replica, when the name matches a replica rather than a deployment.
 fn of_replica(request: &LogsRequest, replicas: &[Replica]) -> Result<LogsRequest, UserError> {
     let name = &request.deployment;
     if let Some(replica) = replicas.iter().find(|replica| replica.id == *name) {

@@ -1,4 +1,4 @@
-//! `network`: lists and inspects networks, and creates and removes external ones.
+//! Implements `network`, which lists and inspects networks, and creates and removes external ones.
 
 use clap::Subcommand;
 use jaco_proto::v1::{ChangeNetworkRequest, ListNetworksRequest};
@@ -8,26 +8,26 @@ use crate::failure::Failure;
 use crate::invocation::Invocation;
 use crate::view::network::{Changed, List};
 
-/// The commands below `network`.
+/// Subcommands of `network`.
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// All networks, and how full the address pool is.
+    /// List networks and show address pool usage.
     #[command(alias = "ls")]
     List,
-    /// The subnets of a network, and the addresses of its replicas.
+    /// Show a network's subnets and replica addresses.
     Inspect {
         /// deployment/network, or the name of an external network.
         network: String,
     },
-    /// Make a network that deployments join with `external: true`.
+    /// Create a network for use with `external: true`.
     Create {
-        /// Its name.
+        /// Network name.
         network: String,
     },
-    /// Remove an external network that no deployment names.
+    /// Remove an external network that no deployment uses.
     #[command(alias = "rm")]
     Remove {
-        /// Its name.
+        /// Network name.
         network: String,
     },
 }

@@ -1,4 +1,4 @@
-//! `node`: joins, lists, drains and removes nodes, and shows the state of their daemons.
+//! Implements `node`, which joins, lists, drains and removes nodes, and shows daemon status.
 
 mod drain;
 mod join;
@@ -24,24 +24,24 @@ use crate::view::node_list::{NodeList, Uncordoned};
 use crate::view::simple::Sentence;
 use crate::wait::daemon_ready;
 
-/// Commands about nodes.
+/// Subcommands of `node`.
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Make a token that lets one node join.
+    /// Create a token that allows one node to join.
     IssueJoinToken {
-        /// How long the token is good, at most 7d.
+        /// Token lifetime, at most 7d.
         #[arg(long, value_name = "DURATION", default_value = "24h", value_parser = parse_validity)]
         ttl: Duration,
-        /// Print the cluster's CA certificate, too.
+        /// Also print the cluster CA certificate.
         #[arg(long)]
         show_ca: bool,
     },
-    /// Have this node join a cluster; its join token is in --token-file or JACO_JOIN_TOKEN, or it is --token.
+    /// Join this node to a cluster. Pass the join token with --token-file, JACO_JOIN_TOKEN or --token.
     Join(JoinArguments),
-    /// The nodes.
+    /// List nodes.
     #[command(alias = "ls")]
     List,
-    /// Show or change the labels that `deploy.placement` compares.
+    /// Show or change the node labels used by `deploy.placement`.
     Label {
         /// The node.
         hostname: String,
@@ -49,77 +49,77 @@ pub enum Command {
         #[arg(value_name = "NAME=VALUE|NAME-")]
         changes: Vec<String>,
     },
-    /// Give a node no new replicas; those it has stay.
+    /// Stop scheduling new replicas on a node; running ones stay.
     Cordon {
         /// The node.
         hostname: String,
     },
-    /// Move off a node what can move, and give it nothing new.
+    /// Cordon a node and reschedule the replicas that can move.
     Drain {
         /// The node.
         hostname: String,
-        /// Start replicas with data elsewhere, on empty volumes; the old volumes stay.
+        /// Also move stateful replicas, to empty volumes; old volumes are kept.
         #[arg(long)]
         force: bool,
-        /// Do not wait until it is empty.
+        /// Do not wait until the node is drained.
         #[arg(long)]
         no_wait: bool,
         #[command(flatten)]
         countdown: Countdown,
     },
-    /// Let a node take replicas again.
+    /// Make a node schedulable again.
     Uncordon {
         /// The node.
         hostname: String,
-        /// Accepted as with drain; there is nothing to wait for.
+        /// Accepted for symmetry with drain; has no effect.
         #[arg(long)]
         no_wait: bool,
     },
-    /// Move everything off a node, and let it go.
+    /// Drain a node and remove it from the cluster.
     Remove {
         /// The node.
         hostname: String,
-        /// Also what has data of its own there, and without waiting for a dead node.
+        /// Also move stateful replicas, and do not wait for a dead node.
         #[arg(long)]
         force: bool,
-        /// Do not wait until it is gone.
+        /// Do not wait until the node is removed.
         #[arg(long)]
         no_wait: bool,
     },
-    /// Start the replicas of a node that was put back to a snapshot, on the data that it has now.
+    /// Start the replicas of a node restored from a snapshot, using its current data.
     AcceptData {
         /// The node.
         hostname: String,
     },
-    /// Make this copy of another node a machine that can join as a new one; its volumes stay.
+    /// Reset a cloned node so it can join as a new one; volumes are kept.
     Reset,
-    /// A node's daemon and its loops.
+    /// Show the status of a node's daemon and its control loops.
     Status {
-        /// The node [default: the one that answers].
+        /// The node [default: the connected node].
         #[arg(default_value = "", hide_default_value = true)]
         hostname: String,
     },
-    /// Set what a node's daemon logs, until it starts again.
+    /// Set the log level of a node's daemon until it restarts.
     LogLevel {
-        /// The level.
+        /// The log level.
         #[arg(value_enum)]
         level: Level,
-        /// The node [default: the one that answers].
+        /// The node [default: the connected node].
         #[arg(default_value = "", hide_default_value = true)]
         hostname: String,
     },
 }
 
-/// How the replicas leave a node that is drained or removed.
+/// Options for moving replicas off a node that is drained or removed.
 #[derive(Debug, Clone, Copy)]
 struct Leaving {
-    /// Also those go that have data there.
+    /// Whether stateful replicas move too.
     force: bool,
-    /// Whether the command waits until they have left.
+    /// Whether the command waits until the replicas have moved.
     waits: bool,
 }
 
-/// Levels of the daemon's log.
+/// Daemon log levels.
 #[derive(Debug, Clone, Copy, ValueEnum)]
 pub enum Level {
     Debug,

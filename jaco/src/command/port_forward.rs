@@ -1,4 +1,4 @@
-//! `port-forward`: leads TCP connections from a port of this machine to a container, through the API.
+//! Implements `port-forward`, which forwards TCP connections from a local port to a container through the API.
 
 use std::net::IpAddr;
 
@@ -16,16 +16,16 @@ use crate::transfer::{PIECE, Place, Transfer, local};
 use crate::view::facts::Forwarding;
 use crate::view::simple::Sentence;
 
-/// The daemon allows an identity this many tunnels. Further connections wait.
+/// The daemon's limit on concurrent tunnels per identity. Additional connections wait.
 const CONNECTIONS: usize = 8;
 
 /// Arguments of `port-forward`.
 #[derive(Debug, Args)]
 pub struct Arguments {
-    /// A replica's id, or a deployment or service, of which the first running replica is taken.
+    /// Replica ID, or a deployment or service (its first running replica).
     #[arg(value_name = "REPLICA|DEPLOYMENT[/SERVICE]")]
     target: String,
-    /// The container's port, after the local one if that differs; 0 takes a free one.
+    /// Container port, after an optional local port (0 picks a free one).
     #[arg(value_name = "[LOCAL:]PORT", value_parser = parse_ports)]
     ports: (u16, u16),
     /// The address to listen on.
@@ -45,7 +45,7 @@ pub async fn run(
     let client = invocation.connect().await?;
     let start =
         || Transfer::start(&client, (Place::Replica, target), Action::ForwardPort((*there).into()), "", invocation);
-    // A wrong name must show now, and not at the first connection.
+    // Report an invalid target immediately, not on the first connection.
     drop(start().await?);
     let taken = |error| {
         UserError::new(

@@ -1,4 +1,4 @@
-//! `ps`: lists replicas like `get replicas`, for users who know the command from docker.
+//! Implements `ps`, an alias of `get replicas` for Docker users.
 
 use clap::Args;
 use jaco_proto::v1::GetReplicasRequest;
@@ -11,10 +11,10 @@ use crate::view::replica_detail::List;
 /// Arguments of `ps`.
 #[derive(Debug, Args)]
 pub struct Arguments {
-    /// Only of this deployment, or of one of its services.
+    /// Only list replicas of this deployment or service.
     #[arg(value_name = "DEPLOYMENT[/SERVICE]", value_parser = parse_deployment_or_service)]
     target: Option<ServiceReference>,
-    /// What docker users type; it is always so.
+    /// Accepted for Docker compatibility; always in effect.
     #[arg(short, long, hide = true)]
     all: bool,
 }

@@ -1,4 +1,4 @@
-//! `push`: sends an image of this machine's Docker to the cluster.
+//! Implements `push`, which uploads an image from the local Docker daemon to the cluster.
 
 use clap::Args;
 use jaco_proto::v1::PushStart;
@@ -14,7 +14,7 @@ use crate::view::simple::Sentence;
 /// Arguments of `push`.
 #[derive(Debug, Args)]
 pub struct Arguments {
-    /// The image, as the compose file names it.
+    /// Image name, as written in the compose file.
     image: String,
 }
 

@@ -1,4 +1,4 @@
-//! `cluster readdress`: brings the nodes together after all their addresses have changed.
+//! Implements `cluster readdress`, which reconnects the nodes after all their addresses have changed.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -48,7 +48,7 @@ pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(
     invocation.printer().show(&Sentence::new(text, &names, &Readdressed { found, missing: answer.missing }))
 }
 
-/// Only a majority records an address.
+/// Waits until the new addresses are in the cluster state, which requires a quorum.
 async fn until_recorded(client: &Client, found: &BTreeMap<String, String>, invocation: &Invocation<'_>) {
     loop {
         let nodes = client.node_list(NodeListRequest {}, invocation.deadline(SHORT)).await.unwrap_or_default().nodes;

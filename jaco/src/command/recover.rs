@@ -1,4 +1,4 @@
-//! `cluster recover`: runs `jacod recover`, which does the work, and prints its result.
+//! Implements `cluster recover`, which runs `jacod recover` and prints its result.
 
 use clap::Args;
 
@@ -10,10 +10,10 @@ use crate::view::backup::Recovered;
 /// Arguments of `cluster recover`.
 #[derive(Debug, Args)]
 pub struct Arguments {
-    /// Do it: the majority of the cluster is lost for good.
+    /// Confirm that the quorum is permanently lost, and recover.
     #[arg(long)]
     yes: bool,
-    /// No other node of the cluster runs, nor will before it has joined anew: exclusive replicas may start.
+    /// Confirm that all other nodes are off and stay off until they rejoin, so that exclusive replicas can start.
     #[arg(long)]
     old_nodes_are_off: bool,
 }

@@ -1,4 +1,4 @@
-//! `registry`: manages the logins with which the nodes pull images.
+//! Implements `registry`, which manages the credentials that nodes use to pull images.
 
 use std::io::IsTerminal;
 
@@ -15,26 +15,26 @@ use crate::view::credentials;
 use crate::view::facts::{Login, Logout};
 use crate::view::simple::Sentence;
 
-/// The commands below `registry`.
+/// Subcommands of `registry`.
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Store a login for all nodes, or replace it.
+    /// Store or replace registry credentials for all nodes.
     Login {
-        /// A host, or a namespace on it: ghcr.io/acme.
+        /// Registry host, optionally with a namespace: ghcr.io/acme.
         registry: String,
-        /// The user.
+        /// Username.
         #[arg(short, long)]
         username: String,
         /// Read the password from standard input.
         #[arg(long)]
         password_stdin: bool,
     },
-    /// Remove a login.
+    /// Remove registry credentials.
     Logout {
-        /// As at the login.
+        /// The registry, as passed to `jaco registry login`.
         registry: String,
     },
-    /// The logins, without their passwords.
+    /// List registry credentials, without passwords.
     #[command(alias = "ls")]
     List,
 }

@@ -1,4 +1,4 @@
-//! `restore`: runs `jacod restore`, which does the work, and prints its result.
+//! Implements `restore`, which runs `jacod restore` and prints its result.
 
 mod repository;
 
@@ -24,19 +24,19 @@ use crate::view::backup::Restored;
 #[command(override_usage = "jaco restore --repository <ADDRESS> --recovery-key-file <PATH>\n       \
                             jaco restore --input <PATH> --name <HOSTNAME> --recovery-key-file <PATH>")]
 pub struct Arguments {
-    /// A backup's file or folder, or the directory of a schedule for its newest.
+    /// Backup file or set, or a directory of sets to use the newest.
     #[arg(long, value_name = "PATH", required_unless_present = "repository")]
     input: Option<PathBuf>,
-    /// Name of this node in the restored cluster; with --repository by default its own.
+    /// This node's name in the restored cluster [default with --repository: its own hostname].
     #[arg(long, value_name = "HOSTNAME", required_unless_present = "repository")]
     name: Option<OsString>,
     /// File with the recovery key that `jaco cluster init` printed.
     #[arg(long, value_name = "PATH")]
     recovery_key_file: PathBuf,
-    /// No other node of the cluster runs, nor will before it has joined anew: exclusive replicas may start.
+    /// Confirm that all other nodes are off and stay off until they rejoin, so that exclusive replicas can start.
     #[arg(long)]
     old_nodes_are_off: bool,
-    /// Do not make systemd start jacod at boot.
+    /// Do not enable jacod to start at boot.
     #[arg(long)]
     no_systemd_enable: bool,
     #[command(flatten)]
@@ -50,7 +50,7 @@ pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(
     };
     let found = Found::at(input)?;
     let mut words: Vec<OsString> = vec!["restore".into(), "--input".into(), found.state().into()];
-    // In one word, so that a name that begins with a hyphen is not taken for a flag.
+    // Pass it as one argument, so that a name that starts with a hyphen is not parsed as a flag.
     let mut name = OsString::from("--name=");
     name.push(hostname);
     words.push(name);
@@ -87,7 +87,7 @@ struct OutputError {
     details: std::collections::BTreeMap<String, String>,
 }
 
-/// Runs `jacod` with these arguments, and prints its result. `jacod` writes to the standard error of this program.
+/// Runs `jacod` with these arguments and prints its result. `jacod` inherits standard error.
 pub(super) async fn show<T: Printable + DeserializeOwned>(
     words: Vec<OsString>,
     invocation: &Invocation<'_>,
@@ -95,12 +95,12 @@ pub(super) async fn show<T: Printable + DeserializeOwned>(
     invocation.printer().show(&ask::<T>(words).await?)
 }
 
-/// The result of `jacod` with these arguments.
+/// Runs `jacod` with these arguments and returns its result.
 pub(super) async fn ask<T: DeserializeOwned>(words: Vec<OsString>) -> Result<T, UserError> {
     ask_with_input(words, None).await
 }
 
-/// The same with a standard input.
+/// Like [`ask`], but also writes `input` to standard input.
 async fn ask_with_input<T: DeserializeOwned>(mut words: Vec<OsString>, input: Option<&[u8]>) -> Result<T, UserError> {
     words.push("--json".into());
     let program = crate::programs::daemon();
@@ -109,7 +109,7 @@ async fn ask_with_input<T: DeserializeOwned>(mut words: Vec<OsString>, input: Op
     let cannot_start = |error| UserError::internal(format!("{} cannot be started", program.display()), error);
     let mut child = command.spawn().map_err(cannot_start)?;
     if let Some((mut stdin, input)) = child.stdin.take().zip(input) {
-        // A program that does not read it has failed, and says why.
+        // If `jacod` does not read its input, it has failed and reports the reason itself.
         stdin.write_all(input).await.ok();
     }
     let output = child.wait_with_output().await.map_err(cannot_start)?;
@@ -118,7 +118,8 @@ async fn ask_with_input<T: DeserializeOwned>(mut words: Vec<OsString>, input: Op
     })
 }
 
-/// Parses the output of `jacod`. `None` for invalid output: `jacod` has then written the reason to standard error.
+/// Parses the output of `jacod`. Returns `None` if it is invalid, in which case `jacod` has written the reason to
+/// standard error.
 fn read<T: DeserializeOwned>(output: &[u8]) -> Option<Result<T, UserError>> {
     match serde_json::from_slice(output).ok()? {
         Output::Result(result) => Some(Ok(result)),

@@ -1,4 +1,4 @@
-//! `rollback`: returns a deployment to a stored revision.
+//! Implements `rollback`, which rolls a deployment back to a stored revision.
 
 use clap::Args;
 use jaco_proto::v1::RollbackRequest;
@@ -19,13 +19,13 @@ Examples:
 pub struct Arguments {
     /// The deployment.
     deployment: String,
-    /// A stored revision, see history [default: the last one that ran].
+    /// Revision to roll back to [default: the last one that ran].
     #[arg(long, value_name = "REVISION")]
     to: Option<u64>,
-    /// Wait until every replica runs.
+    /// Wait until all replicas are running.
     #[arg(long, conflicts_with = "dry_run")]
     wait: bool,
-    /// Only say what would change.
+    /// Only show what would change.
     #[arg(long)]
     dry_run: bool,
 }

@@ -1,4 +1,4 @@
-//! `rollout`: shows, pauses, resumes and aborts the replacement of containers.
+//! Implements `rollout`, which shows, pauses, resumes and aborts rolling updates.
 
 use clap::{Args, Subcommand};
 use jaco_proto::v1::{CommandRolloutRequest, RolloutCommand, StatusRequest};
@@ -12,27 +12,27 @@ use crate::view::rollout::Rollouts;
 use crate::view::simple::Sentence;
 use crate::wait::{Target, until_running};
 
-/// The commands below `rollout`.
+/// Subcommands of `rollout`.
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// How far the latest rollout of each service is.
+    /// Show the progress of each service's latest rollout.
     Status {
         /// A deployment or one of its services [default: all].
         #[arg(value_name = "DEPLOYMENT[/SERVICE]", value_parser = parse_deployment_or_service)]
         target: Option<ServiceReference>,
-        /// First wait for the deployment, as apply --wait does.
+        /// Wait for the deployment first, like apply --wait.
         #[arg(short, long, requires = "target")]
         wait: bool,
     },
-    /// Replace no further replica.
+    /// Pause a rollout, so that no more replicas are replaced.
     Pause(Which),
-    /// Go on, and give failed replicas another try.
+    /// Resume a rollout and retry failed replicas.
     Resume(Which),
-    /// Return the whole deployment to the revision before.
+    /// Roll the whole deployment back to the previous revision.
     Abort(Which),
 }
 
-/// The rollouts that a command is for.
+/// Selects the rollouts that a command applies to.
 #[derive(Debug, Args)]
 pub struct Which {
     /// A deployment or one of its services.
@@ -69,7 +69,7 @@ async fn status(
     let request = StatusRequest { deployment, service };
     let mut status = client.status(request.clone(), invocation.deadline(NORMAL)).await?;
     if wait && let Some(found) = status.deployments.first() {
-        // After an abort the wait is for the aborted revision, so that a script learns of its failure.
+        // After an abort, wait for the aborted revision, so that scripts see its failure.
         let aborted = crate::wait::rollout::aborted(&status).map(|rollout| rollout.target_revision);
         let target = Target {
             deployment: found.name.clone(),

@@ -1,4 +1,4 @@
-//! `cluster rotate-ca`: replaces the cluster's certificate authority.
+//! Implements `cluster rotate-ca`, which replaces the cluster CA.
 
 use std::time::Duration;
 
@@ -13,10 +13,10 @@ use crate::view::authority::{Invalidated, RotatedCa};
 /// Flags of `cluster rotate-ca`.
 #[derive(Debug, Args)]
 pub struct Arguments {
-    /// Do it. Without this flag the command only lists what ends with the present authority.
+    /// Replace the CA. Without this, only list what would become invalid.
     #[arg(long)]
     yes: bool,
-    /// Go on without the nodes that are not there: each of them has to be removed and join anew.
+    /// Proceed without absent nodes, which must then be removed and rejoin.
     #[arg(long)]
     drop_old: bool,
 }

@@ -1,4 +1,4 @@
-//! `cluster rotate-key`: seals all secrets of the cluster with a new data key.
+//! Implements `cluster rotate-key`, which re-encrypts all cluster secrets with a new data key.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use crate::failure::Failure;
 use crate::invocation::Invocation;
 use crate::view::backup::RotatedKey;
 
-/// Default deadline. It is long, because every secret is sealed again.
+/// Default timeout. It is long because every secret is re-encrypted.
 const ROTATE: Duration = Duration::from_secs(60);
 
 pub async fn run(invocation: &Invocation<'_>) -> Result<(), Failure> {

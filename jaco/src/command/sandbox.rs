@@ -1,4 +1,4 @@
-//! `sandbox`: creates, enters and ends sandboxes.
+//! Implements `sandbox`, which creates sandboxes, runs commands in them, and stops them.
 
 use std::time::Duration;
 
@@ -15,20 +15,20 @@ use crate::text::parse_duration;
 use crate::transfer::Place;
 use crate::view::sandbox::{Sandbox, SandboxList};
 
-/// A node may have to start a container.
+/// Default timeout for `sandbox create`. A node may have to start a container.
 const CREATE: Duration = Duration::from_secs(40);
 
-/// The commands below `sandbox`.
+/// Subcommands of `sandbox`.
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Start a sandbox from a template of jaco.yaml.
+    /// Start a sandbox from a template in jaco.yaml.
     Create(Create),
-    /// The sandboxes, and the templates.
+    /// List sandboxes and templates.
     #[command(alias = "ls")]
     List {
-        /// Only those of this deployment.
+        /// Only list sandboxes of this deployment.
         deployment: Option<String>,
-        /// Only those of this owner.
+        /// Only list sandboxes of this owner.
         #[arg(long, value_name = "NAME")]
         owner: Option<String>,
     },
@@ -36,48 +36,49 @@ pub enum Command {
     Exec {
         #[command(flatten)]
         options: exec::Options,
-        /// Its id.
+        /// Sandbox ID.
         sandbox: String,
-        /// The program and its arguments.
+        /// The command and its arguments.
         #[arg(value_name = "COMMAND", required = true, num_args = 1.., trailing_var_arg = true, allow_hyphen_values = true)]
         command: Vec<String>,
     },
-    /// Copy files into or out of a sandbox.
+    /// Copy files to or from a sandbox.
     Cp {
-        /// A file or directory: PATH, or SANDBOX:PATH, where relative paths begin at /home/user.
+        /// File or directory: PATH, or SANDBOX:PATH (relative to /home/user).
         source: String,
-        /// The same. An existing directory gets the source as a child, or the content of `SOURCE/.`.
+        /// Same format. If it is an existing directory, the source is copied into it; `SOURCE/.` copies only the
+        /// contents.
         destination: String,
     },
-    /// What the `command` of its template has printed.
+    /// Show the output of the sandbox template's `command`.
     Logs {
-        /// Its id.
+        /// Sandbox ID.
         sandbox: String,
-        /// Go on with new lines.
+        /// Follow log output.
         #[arg(short, long)]
         follow: bool,
-        /// At most this many lines, from the end.
+        /// Number of lines to show from the end of the log.
         #[arg(short = 'n', long, value_name = "N")]
         tail: Option<u32>,
     },
-    /// Set how long a sandbox lives from now on.
+    /// Set the remaining lifetime of a sandbox.
     Extend {
-        /// Its id.
+        /// Sandbox ID.
         sandbox: String,
-        /// Such as 30m or 2h.
+        /// Lifetime from now, such as 30m or 2h.
         #[arg(value_name = "TIME", value_parser = parse_duration)]
         ttl: Duration,
     },
-    /// End sandboxes and delete their files. They stay listed, with their logs, until their time is over.
+    /// Stop sandboxes and delete their files. They remain listed, with their logs, until they expire.
     Stop {
-        /// Their ids.
+        /// Sandbox IDs.
         #[arg(required = true, value_name = "SANDBOX")]
         sandboxes: Vec<String>,
     },
-    /// End sandboxes, delete their files, and forget them.
+    /// Stop sandboxes, and delete their files and records.
     #[command(alias = "rm")]
     Remove {
-        /// Their ids.
+        /// Sandbox IDs.
         #[arg(required = true, value_name = "SANDBOX")]
         sandboxes: Vec<String>,
     },
@@ -90,25 +91,25 @@ Example:
   id=$(jaco sandbox create base -q)
   jaco sandbox exec -it $id bash")]
 pub struct Create {
-    /// Its template [default: the only one].
+    /// Template name [default: the only template].
     #[arg(value_name = "[DEPLOYMENT/]TEMPLATE")]
     template: Option<String>,
-    /// How long it lives, such as 10m [default: the template's].
+    /// Lifetime, such as 10m [default: from the template].
     #[arg(long, value_name = "TIME", value_parser = parse_duration)]
     ttl: Option<Duration>,
-    /// A variable for its commands; a name alone takes this shell's value. Repeatable.
+    /// Set an environment variable (repeatable); NAME alone uses the value from the current shell.
     #[arg(short, long, value_name = "NAME[=VALUE]")]
     env: Vec<String>,
-    /// A note that lists show; repeatable.
+    /// Add metadata that is shown in listings (repeatable).
     #[arg(long, value_name = "KEY=VALUE", value_parser = parse_note)]
     metadata: Vec<(String, String)>,
-    /// Its URLs need a token.
+    /// Require a token to access the sandbox's URLs.
     #[arg(long)]
     private: bool,
-    /// It reaches nothing, whatever the egress of its template.
+    /// Block all outbound traffic, overriding the template's egress.
     #[arg(long)]
     offline: bool,
-    /// Whose it is, and whose limit it counts for [default: you].
+    /// Owner whose sandbox limit applies [default: your identity].
     #[arg(long, value_name = "NAME")]
     owner: Option<String>,
 }
@@ -180,7 +181,7 @@ pub async fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), F
     }
 }
 
-/// One that has expired meanwhile must not keep the others running.
+/// Stops or removes sandboxes. One that has already expired must not prevent the others from being stopped.
 async fn end(ids: &[String], forgets: bool, invocation: &Invocation<'_>) -> Result<(), Failure> {
     let client = invocation.connect().await?;
     let mut printer = invocation.printer();

@@ -1,4 +1,4 @@
-//! `secret`: manages the values that live in the cluster only.
+//! Implements `secret`, which manages secrets that are stored only in the cluster.
 
 use std::path::PathBuf;
 
@@ -13,31 +13,31 @@ use crate::view::credentials;
 use crate::view::facts::{SecretRemoved, SecretStored};
 use crate::view::simple::Sentence;
 
-/// The commands below `secret`.
+/// Subcommands of `secret`.
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Store a value, for secrets and configs with `external: true`.
+    /// Store a value for a secret or config with `external: true`.
     #[command(alias = "create")]
     Set(Value),
-    /// Replace the value of an existing secret, also in running containers.
+    /// Replace a secret's value and update the containers using it.
     Rotate(Value),
-    /// The names, and the deployments that use them.
+    /// List secrets and the deployments that use them.
     #[command(alias = "ls")]
     List,
     /// Remove a secret that no deployment uses.
     #[command(alias = "rm")]
     Remove {
-        /// The secret.
+        /// Secret name.
         name: String,
     },
 }
 
-/// A secret, and where its value is.
+/// A secret's name and the source of its value.
 #[derive(Debug, Args)]
 pub struct Value {
-    /// The secret.
+    /// Secret name.
     name: String,
-    /// The file with the value [default: standard input, or a prompt].
+    /// Read the value from this file [default: standard input or a prompt].
     file: Option<PathBuf>,
 }
 

@@ -1,4 +1,5 @@
-//! `self-upgrade`: installs a release on this node. Also the two hidden commands by which systemd and packages do that.
+//! Implements `self-upgrade`, which installs a release on this node, and the two hidden upgrade commands that systemd
+//! and package scripts run.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -15,18 +16,18 @@ use crate::invocation::Invocation;
 use crate::programs;
 use crate::upgrade::{ThisMachine, Upgraded};
 
-/// Default deadline of all downloads together.
+/// Default timeout for all downloads combined.
 const DOWNLOAD_LIMIT: Duration = Duration::from_secs(300);
-/// Default deadline of a package's wait for its turn.
+/// Default timeout for a package script to acquire the cluster's upgrade lock.
 const TURN_LIMIT: Duration = Duration::from_secs(600);
 
-/// The flags that name a release.
+/// Flags that select a release.
 #[derive(Debug, Args)]
 pub struct Source {
-    /// The folder of the release, or its tarball.
+    /// URL of the release directory or tarball.
     #[arg(long, value_name = "HTTPS_URL")]
     pub url: String,
-    /// Accept a release that is older than the installed one.
+    /// Allow a release that is older than the installed one.
     #[arg(long)]
     pub allow_downgrade: bool,
 }
@@ -36,10 +37,10 @@ pub struct Source {
 pub struct Arguments {
     #[command(flatten)]
     source: Source,
-    /// The directory of jaco and jacod [default: that of this jaco].
+    /// Directory that contains jaco and jacod [default: that of this jaco].
     #[arg(long, value_name = "DIR")]
     prefix: Option<PathBuf>,
-    /// Also replace a package's files, and go on without a majority.
+    /// Overwrite package-managed files, and proceed without a quorum.
     #[arg(long)]
     force: bool,
 }
@@ -60,7 +61,7 @@ pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(
     install(&request, &layout(arguments.prefix.as_deref())?, invocation).await
 }
 
-/// Carries out the upgrade that `jaco cluster upgrade` has requested of this node, if there is one.
+/// Performs the upgrade that `jaco cluster upgrade` requested for this node, if any.
 pub async fn as_helper(invocation: &Invocation<'_>) -> Result<(), Failure> {
     let client = invocation.connect_locally().await?;
     let latest = client.get_upgrade(GetUpgradeRequest {}, Deadline::after(NORMAL)).await?.upgrade;
@@ -80,7 +81,7 @@ pub async fn as_helper(invocation: &Invocation<'_>) -> Result<(), Failure> {
     install(&request, &layout(None)?, invocation).await
 }
 
-/// Restarts the daemon after a package has replaced the programs.
+/// Restarts the daemon after a package replaced the binaries.
 pub async fn after_package(invocation: &Invocation<'_>) -> Result<(), Failure> {
     let turn_limit = invocation.deadline(TURN_LIMIT).length();
     let outcome = jaco_upgrade::restart_after_package(turn_limit, &layout(None)?, &ThisMachine(invocation)).await?;
@@ -92,7 +93,7 @@ async fn install(request: &Request<'_>, layout: &Layout, invocation: &Invocation
     invocation.printer().show(&Upgraded::from(outcome))
 }
 
-/// The programs are in the given directory, or else beside this one.
+/// Returns the installation layout. The binaries are in the given directory, or else next to the running one.
 fn layout(directory: Option<&Path>) -> Result<Layout, UserError> {
     match directory {
         Some(directory) => Layout::of_this_node(directory),

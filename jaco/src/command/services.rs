@@ -1,4 +1,4 @@
-//! `scale`, `restart`, `stop` and `start`: change the services of a deployment without new files.
+//! Implements `scale`, `restart`, `stop` and `start`, which change a deployment's services without new project files.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,16 +19,16 @@ use crate::wait::Target;
 #[command(after_help = "Examples:\n  jaco scale shop/web=3\n  jaco scale shop web=3 worker=0\n\n\
     The next apply sets the numbers of jaco.yaml again.")]
 pub struct ScaleArguments {
-    /// <deployment>/<service>=<number>; or the deployment, and then <service>=<number>.
+    /// <deployment>/<service>=<number>, or <deployment> <service>=<number>.
     #[arg(required = true, value_name = "SERVICE=NUMBER")]
     services: Vec<String>,
-    /// Number of replicas, for a service that is given without one.
+    /// Replica count for services that are given without one.
     #[arg(long, value_name = "NUMBER")]
     replicas: Option<u32>,
-    /// Allow a database more replicas, which lack its data.
+    /// Allow scaling a database, although new replicas lack its data.
     #[arg(long)]
     split_data: bool,
-    /// Wait until every replica runs.
+    /// Wait until all replicas are running.
     #[arg(long)]
     wait: bool,
 }
@@ -39,7 +39,7 @@ pub struct Arguments {
     /// A deployment, or one of its services.
     #[arg(required = true, value_name = "DEPLOYMENT[/SERVICE]", value_parser = parse_deployment_or_service)]
     targets: Vec<ServiceReference>,
-    /// Wait until every replica has followed.
+    /// Wait until the change has taken effect on all replicas.
     #[arg(long)]
     wait: bool,
 }
@@ -95,7 +95,7 @@ async fn carry_out(
     wait_and_show(&client, &target, wait_deadline, invocation, |outcome| view(answer, Some(outcome))).await
 }
 
-/// The services to change in each deployment. An empty set means the whole deployment.
+/// Groups the targets by deployment. An empty set means the whole deployment.
 fn by_deployment(targets: &[ServiceReference]) -> BTreeMap<String, BTreeSet<String>> {
     let mut deployments: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
     for target in targets.iter().filter(|target| !target.service.is_empty()) {
@@ -107,7 +107,7 @@ fn by_deployment(targets: &[ServiceReference]) -> BTreeMap<String, BTreeSet<Stri
     deployments
 }
 
-/// Reads the deployment, and the number of replicas of each service, from `shop/web=3`, `shop web=3`, `shop/web 3` or
+/// Parses the deployment and each service's replica count from `shop/web=3`, `shop web=3`, `shop/web 3` or
 /// `shop/web --replicas 3`.
 fn numbers(words: &[String], default: Option<u32>) -> Result<(String, BTreeMap<String, u32>), UserError> {
     let mut deployment: Option<&str> = None;

@@ -1,4 +1,4 @@
-//! `cluster set` and `cluster settings`: change and print the settings that all nodes share.
+//! Implements `cluster set` and `cluster settings`, which change and print the cluster-wide settings.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -34,7 +34,7 @@ Keys (an empty text means the default):
 #[derive(Debug, Args)]
 #[command(after_help = KEYS)]
 pub struct Arguments {
-    /// The settings to change, all or none.
+    /// Settings to change; they are applied atomically.
     #[arg(required = true, value_name = "KEY=VALUE")]
     settings: Vec<String>,
 }
@@ -47,7 +47,7 @@ impl Printable for Settings {
         self.0.iter().map(|(key, value)| format!("{key}={value}\n")).collect()
     }
 
-    /// Each line can be given to `cluster set` as it is.
+    /// Returns the lines unwrapped, so that each can be passed to `cluster set` as is.
     fn on_screen(&self, _screen: &Screen) -> String {
         self.table()
     }
@@ -70,7 +70,7 @@ pub async fn set(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(
     invocation.printer().show(&Settings(answer.values))
 }
 
-/// The errors do not repeat the argument, which may be a secret in the place of its file.
+/// Parses one `KEY=VALUE` argument. Errors do not echo it, because it may be a secret passed instead of a file path.
 fn read(text: &str) -> Result<(String, String), UserError> {
     let usage = |text| UserError::new(ErrorCode::Usage, text);
     let (key, value) = text.split_once('=').ok_or_else(|| usage("write each setting as KEY=VALUE"))?;

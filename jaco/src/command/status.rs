@@ -1,4 +1,4 @@
-//! `status`: prints deployments, replicas and routes, and with `-w` every change of them.
+//! Implements `status`, which prints deployments, replicas and routes, and watches them with `-w`.
 
 mod live;
 
@@ -22,10 +22,10 @@ Examples:
   jaco status shop -w     one deployment, and every change of it
   jaco status shop/web    one service")]
 pub struct Arguments {
-    /// One deployment, or one of its services [default: everything].
+    /// Only show this deployment or service [default: all].
     #[arg(value_name = "DEPLOYMENT[/SERVICE]", value_parser = parse_deployment_or_service)]
     target: Option<ServiceReference>,
-    /// Go on and show every change.
+    /// Watch for changes.
     #[arg(short, long)]
     watch: bool,
 }

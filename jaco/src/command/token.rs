@@ -1,4 +1,4 @@
-//! `token`: issues, revokes and lists operators' tokens and client certificates.
+//! Implements `token`, which issues, revokes and lists operator tokens and client certificates.
 
 use std::path::{Path, PathBuf};
 
@@ -19,10 +19,10 @@ use crate::private_file;
 use crate::text::timestamp;
 use crate::view::token::{Issued, Revoked, Tokens, role};
 
-/// Commands about operators.
+/// Subcommands of `token`.
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Make a token for an operator, and a client certificate when one is wanted.
+    /// Create an operator token and an optional client certificate.
     Issue(IssueArguments),
     /// Revoke an operator's token and client certificates.
     Revoke {
@@ -30,47 +30,47 @@ pub enum Command {
         #[arg(value_name = "ID")]
         identity: String,
     },
-    /// Every operator.
+    /// List operators.
     List,
 }
 
 /// Flags of `token issue`.
 #[derive(Debug, Args)]
 pub struct IssueArguments {
-    /// The operator's name; the audit log shows it.
+    /// The operator's name, as shown in the audit log.
     #[arg(long, value_name = "ID")]
     name: String,
-    /// What the operator may do; with a limit the default is deployer.
+    /// The operator's role; a scoped token defaults to deployer.
     #[arg(long, value_enum, default_value_t, default_value_if("deployments", ArgPredicate::IsPresent, "deployer"))]
     #[arg(default_value_if("previews_of", ArgPredicate::IsPresent, "deployer"))]
     role: Rank,
-    /// Limit the operator to this deployment; may be repeated.
+    /// Restrict the token to this deployment (repeatable).
     #[arg(long = "deployment", value_name = "NAME")]
     deployments: Vec<String>,
-    /// Limit the operator to the previews of this deployment; may be repeated.
+    /// Restrict the token to previews of this deployment (repeatable).
     #[arg(long, value_name = "NAME")]
     previews_of: Vec<String>,
-    /// Allow privileged services, and all settings that reach the host.
+    /// Allow privileged services and all other host access settings.
     #[arg(long)]
     allow_privileged: bool,
-    /// Have a client certificate signed, too, and write it with its key to this directory.
+    /// Also write a client certificate and its key to this directory.
     #[arg(long, value_name = "DIR")]
     certificate: Option<PathBuf>,
-    /// Write a context for the operator to this file: nodes, CA and a client certificate; `jaco context import` reads it.
+    /// Write a file for `jaco context import` with the node addresses, CA and a client certificate.
     #[arg(long, value_name = "PATH", conflicts_with = "certificate")]
     context_file: Option<PathBuf>,
 }
 
-/// Roles, lowest first.
+/// Roles, from least to most privileged.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, ValueEnum)]
 pub enum Rank {
-    /// Uses its own sandboxes, and sees nothing else.
+    /// Use its own sandboxes, with no other access.
     Sandbox,
-    /// Reads.
+    /// Read-only access.
     Viewer,
-    /// Reads, and changes deployments.
+    /// Read access, and change deployments.
     Deployer,
-    /// Everything.
+    /// Full access.
     #[default]
     Admin,
 }
@@ -103,8 +103,8 @@ pub async fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), F
     }
 }
 
-/// A client certificate that is not signed yet. Its key is written first, so that no
-/// certificate is signed for a key that cannot be saved.
+/// A client certificate that is not signed yet. Its key is written first, so that no certificate is issued for a key
+/// that cannot be saved.
 struct Pending<'a> {
     directory: &'a Path,
     order: PendingCertificate,
@@ -128,9 +128,9 @@ impl<'a> Pending<'a> {
         private_file::write(&self.directory.join("ca.crt"), &answer.ca_certificate)
     }
 
-    /// Deletes the key after the daemon refused the certificate.
+    /// Deletes the key after the daemon rejected the certificate request.
     fn undo(&self) {
-        // An error is ignored: a key without a certificate opens nothing.
+        // Ignore errors: a key without a certificate grants no access.
         std::fs::remove_file(self.directory.join("client.key")).ok();
     }
 }
@@ -207,7 +207,7 @@ fn signed(cluster: ClusterStatusResponse, answer: &IssueTokenResponse) -> Signed
     }
 }
 
-/// Explains what a role allows to the person who has just assigned it.
+/// Describes a role's permissions to the user who just assigned it.
 fn rights(role: Rank) -> &'static str {
     match role {
         Rank::Sandbox => "has the role sandbox: may use its own sandboxes, and nothing else",

@@ -1,4 +1,5 @@
-//! `top`: prints how much CPU, memory and network nodes and replicas use, with `-w` every two seconds, or with `--since` in the past.
+//! Implements `top`, which prints the CPU, memory and network usage of nodes and replicas: once, every two seconds
+//! (`-w`), or as history (`--since`).
 
 use std::time::Duration;
 
@@ -20,13 +21,13 @@ use crate::text::parse_time;
 use crate::view::usage::Usage;
 use crate::view::usage_history::{UsageHistory, points_for};
 
-/// Time between two requests with `-w`. The nodes do not measure more often than once a second.
+/// Refresh interval for `-w`. Nodes sample at most once per second.
 const INTERVAL: Duration = Duration::from_secs(2);
 
-/// Deadline of each request with `-w`.
+/// Timeout for each request with `-w`.
 const CALL: Duration = Duration::from_secs(10);
 
-/// How far back the nodes keep their usage, and a minute for the time that the request takes.
+/// How long nodes retain usage history, plus a minute to allow for request latency.
 const KEPT_MS: u64 = (31 * 24 * 60 + 1) * 60_000;
 
 /// Arguments of `top`.
@@ -39,22 +40,22 @@ Examples:
   jaco top --since 24h        charts of nodes, services, volumes and routes
   jaco top shop --since 7d    those of one deployment, with network and disk")]
 pub struct Arguments {
-    /// Only replicas of this deployment, or of one of its services [default: all].
+    /// Only show replicas of this deployment or service [default: all].
     #[arg(value_name = "DEPLOYMENT[/SERVICE]", value_parser = parse_deployment_or_service)]
     target: Option<ServiceReference>,
-    /// Nodes alone.
+    /// Only show nodes.
     #[arg(long, conflicts_with = "target")]
     nodes: bool,
-    /// Go on, with a new look every two seconds.
+    /// Refresh every two seconds.
     #[arg(short, long)]
     watch: bool,
-    /// Draw the past, from an age such as 24h or a time such as "2026-12-29 14:05" (UTC).
+    /// Chart usage since an age such as 24h, or a time such as "2026-12-29 14:05" (UTC).
     #[arg(long, value_name = "TIME", value_parser = parse_time, conflicts_with = "watch")]
     since: Option<u64>,
-    /// Up to an age or a time [default: now].
+    /// End the charts at this age or time [default: now].
     #[arg(long, value_name = "TIME", value_parser = parse_time, requires = "since")]
     until: Option<u64>,
-    /// At most this many points in a chart [default: as many as fit; 48 in a pipe].
+    /// Maximum data points per chart [default: as many as fit; 48 if piped].
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=1000), requires = "since")]
     points: Option<u32>,
 }
@@ -124,7 +125,7 @@ async fn draw_history(since_ms: u64, arguments: &Arguments, invocation: &Invocat
 struct UsageReader {
     client: Client,
     request: UsageRequest,
-    /// Leaves out the replicas.
+    /// Whether to omit replicas.
     only_nodes: bool,
 }
 
@@ -137,8 +138,8 @@ impl UsageReader {
         Ok(usage)
     }
 
-    /// Sends a new state every two seconds. Ends only with an error: when the daemon refuses
-    /// the request, or is away for 15 s.
+    /// Publishes a new state every two seconds. Returns only on an error: the daemon rejects the request, or is
+    /// unreachable for 15 s.
     async fn repeat(&self, states: &watch::Sender<Usage>, connected: &watch::Sender<bool>) -> Result<(), UserError> {
         let mut last_answer = Instant::now();
         loop {

@@ -1,4 +1,4 @@
-//! `ui`: opens the dashboard. It relays from a port of this machine to a node, with the login of the context.
+//! Implements `ui`, which opens the dashboard by proxying a local port to a node with the context's credentials.
 
 mod browser;
 mod domain;
@@ -31,16 +31,16 @@ Examples:
   jaco ui --port 7080     on a server, after ssh -L 7080:localhost:7080
   jaco ui --link          logs a browser in at the dashboard's domain")]
 pub struct Arguments {
-    /// The port of this machine [default: a free one].
+    /// Local port to listen on [default: a free port].
     #[arg(long, default_value_t = 0, hide_default_value = true)]
     port: u16,
-    /// Only print the link.
+    /// Print the link without opening a browser.
     #[arg(long)]
     no_browser: bool,
-    /// Print a link to the dashboard's domain, which logs one browser in within a minute.
+    /// Print a one-time login link for the dashboard domain (valid for 1m).
     #[arg(long, conflicts_with = "port")]
     link: bool,
-    /// End all logins of your identity at that domain.
+    /// End all your login sessions on the dashboard domain.
     #[arg(long, conflicts_with_all = ["port", "link"])]
     log_out: bool,
 }
@@ -53,7 +53,7 @@ pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(
     if arguments.log_out {
         return domain::log_out(&client, invocation).await;
     }
-    // A wrong login or an older node must show here, and not in the browser.
+    // Report invalid credentials or an outdated node here rather than in the browser.
     client.own_token(GetOwnTokenRequest {}, invocation.deadline(SHORT)).await?;
     client.ask_dashboard(http::Request::new(Body::empty())).await?;
     let (listeners, port) = listen(arguments.port).await.map_err(|error| {
@@ -81,8 +81,8 @@ pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(
     }
 }
 
-/// A browser tries both addresses of a name below `localhost`. If one were left free, another user of this machine could take it, and
-/// would get the link.
+/// Listens on both loopback addresses, because a browser tries both for a `localhost` subdomain. If one were left free,
+/// another local user could bind it and receive the link.
 async fn listen(port: u16) -> io::Result<(Vec<TcpListener>, u16)> {
     let first = TcpListener::bind((Ipv4Addr::LOCALHOST, port)).await?;
     let port = first.local_addr()?.port();

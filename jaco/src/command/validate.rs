@@ -1,4 +1,4 @@
-//! `validate`: checks the user's files on this machine, without a cluster.
+//! Implements `validate`, which checks the project files locally, without a cluster.
 
 use std::collections::BTreeMap;
 
@@ -18,14 +18,14 @@ use crate::view::remark::Remark;
 /// Arguments of `validate`.
 #[derive(Debug, Args)]
 pub struct Arguments {
-    /// The same as PATH.
+    /// Alternative to the PATH argument.
     #[arg(long, value_name = "PATH", value_hint = clap::ValueHint::FilePath)]
     jaco: Option<String>,
     #[command(flatten)]
     files: Selection,
 }
 
-/// A finding in the result.
+/// An error, warning or note in the result.
 #[derive(Debug, Serialize)]
 struct Finding {
     code: String,
@@ -45,7 +45,7 @@ impl From<&Remark> for Finding {
     }
 }
 
-/// The result of the check.
+/// The validation result.
 #[derive(Debug, Serialize)]
 struct Validation {
     valid: bool,
@@ -55,7 +55,7 @@ struct Validation {
 }
 
 impl Printable for Validation {
-    /// Empty: errors and remarks go to standard error.
+    /// Returns nothing, because errors, warnings and notes go to standard error.
     fn table(&self) -> String {
         String::new()
     }
@@ -74,7 +74,7 @@ pub fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(), Fai
     let read = if only_compose { read_compose } else { read };
     let mut manifest = read(&files, invocation.environment());
     if !manifest.errors.is_empty() && !manifest.is_chosen && files.reading.is_none() {
-        // Only the cluster knows whether a deployment has the earlier reading, in which these files may be right.
+        // Only the cluster knows whether a deployment uses the earlier parsing mode, in which these files may be valid.
         files.reading = Some(jaco_manifest::Reading::Earlier);
         let mut earlier = read(&files, invocation.environment());
         if earlier.errors.is_empty() {
@@ -85,7 +85,7 @@ pub fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(), Fai
             manifest = earlier;
         }
     }
-    // Files such as certificates are often made after the check, so their problems are only warnings here.
+    // Files such as certificates are often created after validation, so problems with them are only warnings here.
     let paths = manifest.texts.as_ref().map(|texts| survey(texts, PathChoices::default(), Vec::new));
     let paths = paths.unwrap_or_default();
     for problem in paths.errors.into_iter().chain(paths.missing.iter().map(|path| missing(path, MOUNTED_EMPTY))) {

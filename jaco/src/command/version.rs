@@ -1,4 +1,4 @@
-//! `version`: prints the version; JSON and YAML also have the commit and the time of the build.
+//! Implements `version`, which prints the version. JSON and YAML output also include the commit and the build time.
 
 use clap::Args;
 use serde::Serialize;
@@ -14,7 +14,7 @@ pub const VERSION: &str = env!("CARGO_PKG_VERSION");
 #[derive(Debug, Args)]
 pub struct Arguments {}
 
-/// The build of this program.
+/// Build information for this binary.
 #[derive(Debug, Serialize)]
 struct Version {
     version: &'static str,

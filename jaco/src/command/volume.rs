@@ -1,4 +1,5 @@
-//! `volume`: lists, backs up, restores, moves, removes and prunes the volumes of deployments, and chooses their valid copies.
+//! Implements `volume`, which lists, backs up, restores, moves, removes and prunes deployment volumes, and selects
+//! their valid copies.
 
 pub(super) mod backup;
 mod choice;
@@ -21,55 +22,56 @@ use crate::view::facts::VolumeDone;
 use crate::view::simple::Sentence;
 use crate::view::volume::{self, name};
 
-/// The commands below `volume`.
+/// Subcommands of `volume`.
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// The volumes on all nodes, also those of deleted deployments.
+    /// List volumes on all nodes, also of deleted deployments.
     #[command(alias = "ls")]
     List,
-    /// One volume in detail.
+    /// Show details of a volume.
     Inspect(Choice),
-    /// Write a volume to a tar file. Its services stop meanwhile, unless one has `pre_backup` or you pass --freeze.
+    /// Back up a volume to a tar file. Its services stop during the backup, unless one has `pre_backup` or you pass
+    /// --freeze.
     Backup(backup::Arguments),
-    /// Replace the content of a volume by a tar file, or make a missing one from it. Its services stop meanwhile.
+    /// Restore a volume from a tar file, creating it if it is missing. Its services stop during the restore.
     ///
-    /// With --node it also makes a volume before the first apply of its deployment.
+    /// With --node, it can also create a volume before its deployment's first apply.
     Restore(restore::Arguments),
-    /// Go on with the copy on a node, in place of the valid one. Nothing is deleted.
+    /// Make a node's copy the valid one. Nothing is deleted.
     Use {
         #[command(flatten)]
         volume: Choice,
-        /// The node whose copy it replaces, if replicas have several.
+        /// Node whose copy to replace, if the replicas use several.
         #[arg(long, value_name = "NODE")]
         instead_of: Option<String>,
     },
-    /// Run a diverged, older or unused copy as a second deployment, to copy data back from it.
+    /// Run a diverged, outdated or unused copy as a second deployment, to recover data from it.
     ///
-    /// The second deployment has no routes, ports or jobs, but the same secrets. The copy itself stays.
+    /// The second deployment has the same secrets, but no routes, ports or jobs. The copy itself is kept.
     Open {
         #[command(flatten)]
         volume: Choice,
-        /// The name of the second deployment.
+        /// Name of the second deployment.
         #[arg(long = "as", value_name = "NAME")]
         second: String,
     },
-    /// Give up the valid copy, so that its replicas start on an empty volume. Nothing is deleted.
+    /// Abandon the valid copy and start its replicas with an empty volume. Nothing is deleted.
     StartEmpty {
         #[command(flatten)]
         volume: Choice,
         #[command(flatten)]
         countdown: Countdown,
     },
-    /// Move a volume and its services. They stop only for the last changes.
+    /// Move a volume and its services to another node. They stop only for the final sync.
     #[command(alias = "mv")]
     Move {
         #[command(flatten)]
         volume: Choice,
-        /// The new node.
+        /// Destination node.
         #[arg(value_name = "NODE")]
         to: String,
     },
-    /// Delete a volume that no replica mounts, with its data.
+    /// Delete a volume that no replica mounts, including its data.
     #[command(alias = "rm")]
     Remove {
         #[command(flatten)]
@@ -77,11 +79,11 @@ pub enum Command {
         #[command(flatten)]
         countdown: Countdown,
     },
-    /// Delete the anonymous volumes that no replica has, also those of jobs and runs, and the content that restores have replaced.
+    /// Delete unused anonymous volumes, including those of jobs and runs, and content that restores replaced.
     Prune(prune::Arguments),
 }
 
-/// The copy that a command means, after the warnings about it.
+/// Returns the copy that a command refers to, and prints any warnings about it.
 fn find_for<'a>(
     choice: &Choice,
     listed: &'a ListVolumesResponse,
@@ -93,7 +95,7 @@ fn find_for<'a>(
     if takes_replaced && let Ok(replaced) = choice.find(&listed.replaced) {
         return Ok(replaced);
     }
-    // A removal must not take the copy in use when the user may mean one that a move has left behind.
+    // A removal must not default to the copy in use, because the user may mean one that a move left behind.
     let found = if is_removal { choice.find(&listed.volumes) } else { choice.find_preferring_used(&listed.volumes) };
     let volume = match found {
         Ok(volume) => volume,

@@ -1,4 +1,4 @@
-//! `whoami`: shows the identity that the cluster takes the caller for, with its rights.
+//! Implements `whoami`, which shows the identity that the caller is authenticated as, and its permissions.
 
 use jaco_proto::v1::GetOwnTokenRequest;
 

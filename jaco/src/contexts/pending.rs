@@ -1,4 +1,4 @@
-//! Makes the context file with which an operator reaches the cluster from another machine.
+//! Creates the context file that lets an operator connect to the cluster from another machine.
 
 use std::path::Path;
 
@@ -7,26 +7,27 @@ use jaco_types::{ErrorCode, UserError};
 
 use crate::contexts::{self, ContextFile};
 
-/// A context file whose client certificate is not signed yet. Its key is made here, and goes only into the file.
+/// A context file whose client certificate is not signed yet. The private key is generated here and stored only in the
+/// file.
 pub struct PendingContext<'a> {
     path: &'a Path,
     order: PendingCertificate,
 }
 
-/// The certificates that the daemon sent, and the cluster that they are for.
+/// The certificates that the daemon returned, and the cluster that they belong to.
 pub struct Signed {
     pub cluster_id: String,
     pub cluster_name: String,
-    /// `host:port` of nodes.
+    /// Node addresses as `host:port`.
     pub servers: Vec<String>,
-    /// PEM.
+    /// The cluster CA certificate, in PEM format.
     pub ca_certificate: String,
-    /// PEM.
+    /// The client certificate, in PEM format.
     pub certificate: String,
 }
 
 impl<'a> PendingContext<'a> {
-    /// Checks that the file can be created, and makes the key.
+    /// Checks that the file can be created, and generates the key.
     pub fn prepare(path: &'a Path) -> Result<Self, UserError> {
         let directory = path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
         if path.exists() || !directory.is_dir() {
@@ -37,12 +38,13 @@ impl<'a> PendingContext<'a> {
         Ok(PendingContext { path, order: PendingCertificate::new()? })
     }
 
-    /// The certificate request for the daemon, DER.
+    /// Returns the DER-encoded certificate signing request for the daemon.
     pub fn request(&self) -> Vec<u8> {
         self.order.request()
     }
 
-    /// Writes the file, with the cluster's name for the context if that is a valid one, else with its id.
+    /// Writes the file. The context is named after the cluster if that is a valid context name, or else after the
+    /// cluster ID.
     pub fn write(&self, signed: Signed) -> Result<(), UserError> {
         if signed.certificate.is_empty() {
             return Err(UserError::new(ErrorCode::Internal, "the daemon sent no client certificate"));

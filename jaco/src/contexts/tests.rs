@@ -126,11 +126,11 @@ fn a_context_outlives_the_removal_of_every_node_that_it_named() {
     let mut context = context("prod");
     context.replace_node("a:7000", vec!["b:7000".into(), "c:7000".into()]);
     assert_eq!(context.server_addrs, ["b:7000", "c:7000"]);
-    // An address that belongs to no node stays, as the operator has chosen it.
+    // An address that belongs to no node is kept, because the operator chose it.
     context.server_addrs = vec!["public.example:7000".into()];
     context.replace_node("b:7000", vec!["c:7000".into()]);
     assert_eq!(context.server_addrs, ["public.example:7000", "c:7000"]);
-    // `server_name` is valid only for the addresses that it was given for.
+    // `server_name` applies only to the addresses that it was set for.
     context =
         Context { server_name: Some("n1".into()), server_addrs: vec!["a:7000".into(), "b:7000".into()], ..context };
     context.replace_node("a:7000", vec!["b:7000".into(), "c:7000".into()]);

@@ -19,12 +19,12 @@ pub struct Context {
     pub server_addrs: Vec<String>,
     /// `token`, `certificate` or `none`.
     pub login: &'static str,
-    /// End of the client certificate.
+    /// When the client certificate expires.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub certificate_ends_at: Option<String>,
 }
 
-/// Every context.
+/// All contexts.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Contexts {
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -71,7 +71,7 @@ impl Tabular for Contexts {
     }
 }
 
-/// The context that is used from now on.
+/// The new current context.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct InUse {
     pub current_context: String,
@@ -91,7 +91,7 @@ impl Printable for InUse {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Imported {
     pub name: String,
-    /// Whether it is the current context, which is used when the user names none.
+    /// Whether it is the current context, which is used when none is specified.
     pub current: bool,
     pub clusters_file: PathBuf,
 }

@@ -1,7 +1,7 @@
-//! Reads the daemon's configuration, which has the paths, ports and addresses that `doctor` checks.
+//! Reads the daemon configuration, which defines the paths, ports and addresses that `doctor` checks.
 //!
-//! `jacod config` prints the settings in force, or the reason why the daemon would not start. Where `jacod` is not
-//! installed yet, the needed keys are read from the file itself.
+//! `jacod config` prints the effective settings, or the reason why the daemon would not start. If `jacod` is not
+//! installed yet, the required keys are read directly from the file.
 
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
@@ -14,7 +14,7 @@ use tokio::process::Command;
 
 use super::facts::{FileState, Listener};
 
-/// How long `jacod config` may take. It only reads one file.
+/// Timeout for `jacod config`, which only reads one file.
 const PATIENCE: Duration = Duration::from_secs(5);
 
 /// The keys that `doctor` needs, with the daemon's defaults.
@@ -51,17 +51,17 @@ impl Default for File {
 pub struct Configured {
     /// The daemon's data directory.
     pub data_dir: PathBuf,
-    /// The engine's socket.
+    /// The Docker socket.
     pub docker_socket: PathBuf,
     /// The daemon's TCP ports.
     pub ports: Vec<(Listener, u16)>,
-    /// The pool of containers' subnets; `None` when the value is no network.
+    /// The address pool for container subnets, or `None` if the value is not a valid network.
     pub pool: Option<Ipv4Net>,
     /// Whether these settings come from a file that the daemon accepts.
     pub file: FileState,
 }
 
-/// Asks `jacod` for the settings in force. If it refuses the file, the settings are read from the file nevertheless.
+/// Queries `jacod` for the effective settings. If it rejects the file, the settings are read directly from the file.
 pub async fn read(path: &Path, daemon: &Path) -> Configured {
     let from_file = read_file(path);
     let Some(answer) = ask(path, daemon).await else { return from_file };
@@ -72,7 +72,8 @@ pub async fn read(path: &Path, daemon: &Path) -> Configured {
     }
 }
 
-/// The output of `jacod config`, or the reason why it fails. `None` when the program is missing or takes too long.
+/// Returns the output of `jacod config`, or the reason why it failed. Returns `None` if the binary is missing or times
+/// out.
 async fn ask(path: &Path, daemon: &Path) -> Option<Result<String, String>> {
     let mut command = Command::new(daemon);
     command.arg("--config").arg(path).arg("config").stdin(Stdio::null()).kill_on_drop(true);
@@ -138,7 +139,7 @@ mod tests {
         read_file(&path)
     }
 
-    /// A shell script in place of `jacod`.
+    /// Writes a shell script that stands in for `jacod`.
     fn program(folder: &Path, script: &str) -> PathBuf {
         let path = folder.join("jacod");
         std::fs::write(&path, format!("#!/bin/sh\n{script}\n")).unwrap();

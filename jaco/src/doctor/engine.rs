@@ -1,6 +1,6 @@
-//! Asks the Docker engine for its version, its settings and its networks.
+//! Queries the Docker daemon for its version, settings and networks.
 //!
-//! The requests are plain HTTP/1.0, so that the client needs no engine library.
+//! Requests use plain HTTP/1.0, so that the client needs no Docker library.
 
 use std::io::{ErrorKind, Read, Write};
 use std::os::unix::net::UnixStream;
@@ -12,13 +12,14 @@ use serde_json::Value;
 
 use super::facts::{Engine, LiveRestore, Taken, User};
 
-/// How long the engine may take for each read.
+/// Timeout for each read from or write to the Docker socket.
 const PATIENCE: Duration = Duration::from_secs(5);
 
-/// Longest answer that is read, bytes. Most have a few kilobytes; the list of networks grows with the containers on them.
+/// Maximum response size. Most responses are a few kilobytes, but the network list grows with the number of attached
+/// containers.
 const LONGEST_ANSWER: u64 = 8 * 1024 * 1024;
 
-/// Asks the engine at this socket. Returns its state, and the networks that are not JACO's.
+/// Queries the Docker daemon at this socket. Returns its state and the networks that JACO does not own.
 pub fn ask(socket: &Path) -> (Engine, Vec<Taken>) {
     let version = match get(socket, "/version") {
         Ok(version) => version,
@@ -64,7 +65,7 @@ fn get(socket: &Path, path: &str) -> Result<Value, Failure> {
         let mut stream = UnixStream::connect(socket)?;
         stream.set_read_timeout(Some(PATIENCE))?;
         stream.set_write_timeout(Some(PATIENCE))?;
-        // Version 1.0, so that the answer is neither chunked nor kept open.
+        // Use HTTP/1.0, so that the response is not chunked and the connection is not kept alive.
         stream.write_all(format!("GET {path} HTTP/1.0\r\nHost: engine\r\n\r\n").as_bytes())?;
         let mut answer = Vec::new();
         stream.take(LONGEST_ANSWER).read_to_end(&mut answer)?;
@@ -83,7 +84,7 @@ fn parse_answer(answer: &[u8]) -> Result<Value, String> {
     serde_json::from_str(body).map_err(|error| error.to_string())
 }
 
-/// An engine that answers like Docker's, but cannot run the containers of a node.
+/// Detects an engine that implements the Docker API but cannot run a node's containers.
 fn unsuitable(version: &Value, info: &Value) -> Option<Engine> {
     let mut components = version["Components"].as_array().into_iter().flatten();
     if components.any(|component| component["Name"].as_str().is_some_and(|name| name.starts_with("Podman"))) {
@@ -95,7 +96,7 @@ fn unsuitable(version: &Value, info: &Value) -> Option<Engine> {
     None
 }
 
-/// Whether `docker` on this machine is the script with which Podman imitates it.
+/// Returns whether `docker` on this host is Podman's compatibility wrapper script.
 pub fn is_imitated(program: &Path) -> bool {
     let mut start = Vec::new();
     let read = std::fs::File::open(program).and_then(|file| file.take(4096).read_to_end(&mut start));
@@ -112,7 +113,7 @@ fn live_restore(info: &Value) -> LiveRestore {
     }
 }
 
-/// IPv4 subnets of the networks without JACO's label.
+/// Returns the IPv4 subnets of the networks without the JACO label.
 fn foreign(networks: &Value) -> Vec<Taken> {
     let mut found = Vec::new();
     for network in networks.as_array().into_iter().flatten() {

@@ -1,4 +1,4 @@
-//! Turns the facts about a machine into checks, which say whether a node works there. Pure.
+//! Turns the facts about a host into check results that show whether it can run a node, without side effects.
 
 use jaco_types::size_text;
 use std::time::Duration;
@@ -9,19 +9,19 @@ use super::facts::{
 use super::report::{Check, Severity};
 use super::{installation, pool};
 
-/// The oldest engine API that the runtime supports: that of engine 20.10.
+/// The oldest Docker Engine API version that the runtime supports (Docker 20.10).
 const OLDEST_API: (u32, u32) = (1, 41);
 
-/// Every change waits for one sync of the log. With a median above this, users notice the delay.
+/// Every change waits for one fsync of the Raft log. Users notice the delay if the median exceeds this.
 const SLOW_SYNC: Duration = Duration::from_millis(10);
 
-/// With less space than this the check fails, before the disk is so full that the daemon refuses writes.
+/// Below this much free disk space the check fails, before the disk is so full that the daemon rejects writes.
 const LEAST_SPACE: u64 = 256 * 1024 * 1024;
 
-/// With less space than this, the first large image fills the disk.
+/// Below this much free disk space, the first large image would fill the disk.
 const LITTLE_SPACE: u64 = 2 * 1024 * 1024 * 1024;
 
-/// The checks, always in the same order.
+/// Returns the check results, always in the same order.
 pub fn evaluate(facts: &Facts) -> Vec<Check> {
     let mut checks = vec![config(&facts.config), engine(&facts.engine)];
     if let Engine::Answers { live_restore, .. } = facts.engine {
@@ -105,7 +105,7 @@ fn engine(engine: &Engine) -> Check {
     }
 }
 
-/// Whether an upgrade of the engine interrupts every container.
+/// Checks whether a Docker upgrade would interrupt all containers.
 fn live_restore_check(found: LiveRestore) -> Option<Check> {
     let name = "live-restore";
     match found {
@@ -172,7 +172,7 @@ fn port(port: &Port, config: &Config) -> Check {
     let fix = format!("stop what holds it, or set {key} in {} ({purpose})", config.path.display());
     match &port.holder {
         Holder::Nobody => ok(&name, "free"),
-        // systemd also holds the daemon's sockets, so that no connection is refused while the daemon restarts.
+        // systemd also holds the daemon's sockets, so that connections are not refused while the daemon restarts.
         Holder::Processes(names) if names.iter().any(|name| name == "jacod") => ok(&name, "held by jacod"),
         Holder::Processes(names) if names.iter().all(|name| name == "systemd") => bad(
             &name,

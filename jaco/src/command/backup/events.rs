@@ -1,4 +1,4 @@
-//! Follows a call on the repository to its end, and shows its progress.
+//! Follows a repository operation to completion and shows its progress.
 
 use std::collections::BTreeMap;
 
@@ -13,23 +13,24 @@ use crate::progress::Meter;
 use crate::text::one_line;
 use crate::view::repository::Report;
 
-/// Chooses the reports that the one line of progress shows.
+/// Selects the progress reports to show on the single progress line.
 #[derive(Default)]
 struct Line {
-    /// What each subject has last reported that it does.
+    /// The latest activity that each subject reported.
     doings: BTreeMap<String, String>,
-    /// The subject that is shown.
+    /// The subject currently shown.
     subject: String,
-    /// Its bytes, as they are shown.
+    /// That subject's byte count, as displayed.
     amount: String,
 }
 
 impl Line {
-    /// Whether a report is to be shown. Several nodes report at once, and the line stays with one until another does something new.
+    /// Returns whether to show a report. Several nodes report concurrently, so the line stays with one until another
+    /// starts a new activity.
     fn takes(&mut self, Progress { subject, doing, bytes }: &Progress) -> bool {
         let is_new = self.doings.insert(subject.clone(), doing.clone()).as_ref() != Some(doing);
         let amount = size_text(*bytes);
-        // Where lines cannot be replaced, the meter would write the same one again every few seconds.
+        // If the output cannot be redrawn, the meter would otherwise repeat the same line every few seconds.
         let has_advanced = *subject == self.subject && amount != self.amount;
         if !is_new && !has_advanced {
             return false;
@@ -40,7 +41,8 @@ impl Line {
     }
 }
 
-/// `other` gets the events that are neither progress nor the end, and may print them.
+/// Reads events until the operation is done. Events other than progress and completion go to `other`, which may print
+/// them.
 pub async fn follow(
     mut events: Events<BackupEvent>,
     name: &str,
@@ -76,7 +78,7 @@ pub async fn follow(
     }
 }
 
-/// Prints the sentences with which a call ends.
+/// Follows an operation and prints its final summary.
 pub async fn report(events: Events<BackupEvent>, name: &str, invocation: &Invocation<'_>) -> Result<(), Failure> {
     let lines = follow(events, name, invocation, drop).await?.lines;
     invocation.printer().show(&Report { lines })

@@ -1,4 +1,4 @@
-//! Writes the images of a backup set. Images that share a layer share its file.
+//! Writes the images of a backup set. A layer shared by several images is stored once.
 
 use std::io::Write;
 use std::path::Path;
@@ -15,7 +15,7 @@ use crate::command::NORMAL;
 use crate::private_file;
 use crate::transfer::local;
 
-/// Writes the blobs of an image that the `saved` ones lack, and returns the names of all its files.
+/// Writes the image's blobs that are not already among the `saved` images, and returns the file names of all its blobs.
 pub(super) async fn save(
     client: &Client,
     digest: &str,
@@ -58,7 +58,8 @@ struct Blob {
 }
 
 impl Blob {
-    /// The name comes from the node. Only one that is the hash is used, so none leads out of the folder.
+    /// Verifies the blob and stores it. The name comes from the node and is used only if it equals the hash, which
+    /// prevents path traversal.
     fn finish(self, folder: &Path) -> Result<(), UserError> {
         if self.file.hex() != self.name {
             return Err(local("what arrived is not what was sent"));

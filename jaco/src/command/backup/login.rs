@@ -1,4 +1,4 @@
-//! Reads the login of a repository from files, so that none of it is an argument.
+//! Reads repository credentials from files, so that they never appear on the command line.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -9,19 +9,19 @@ use jaco_types::{ErrorCode, UserError};
 
 use crate::secret::read_whole;
 
-/// The flags for the login of a repository.
+/// Flags for repository credentials.
 #[derive(Debug, Args)]
 pub struct Login {
-    /// For S3: a file with the lines AWS_ACCESS_KEY_ID=… and AWS_SECRET_ACCESS_KEY=….
+    /// S3: env file that sets AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY.
     #[arg(long, value_name = "PATH")]
     login_file: Option<PathBuf>,
-    /// For S3: the PEM certificate of a private authority that has signed the server's.
+    /// S3: PEM certificate of the server's private CA.
     #[arg(long, value_name = "PATH")]
     repository_ca_file: Option<PathBuf>,
-    /// For SFTP: a private key without a passphrase.
+    /// SFTP: private key without a passphrase.
     #[arg(long, value_name = "PATH")]
     ssh_key_file: Option<PathBuf>,
-    /// For SFTP: a file with what `ssh-keyscan HOST` prints.
+    /// SFTP: file with the output of `ssh-keyscan HOST`.
     #[arg(long, value_name = "PATH")]
     known_hosts_file: Option<PathBuf>,
 }
@@ -38,7 +38,7 @@ impl Login {
     }
 }
 
-/// Reads a file as a shell or an `env_file` has it. An error never repeats a line.
+/// Parses variables in shell or `env_file` syntax. Errors never quote a line.
 fn variables(text: &str) -> Result<BTreeMap<String, String>, UserError> {
     let lines = text.trim_start_matches('\u{feff}').lines().map(str::trim).zip(1..);
     let variable = |(line, number): (&str, u32)| {
@@ -49,7 +49,7 @@ fn variables(text: &str) -> Result<BTreeMap<String, String>, UserError> {
         let unquoted = ['"', '\''].into_iter().find_map(|quote| value.strip_prefix(quote)?.strip_suffix(quote));
         Ok((name.trim().to_ascii_uppercase(), unquoted.unwrap_or(value).to_owned()))
     };
-    // `[default]` begins the credentials file of the AWS tools, whose names are the same in lower case.
+    // An AWS credentials file starts with `[default]`, and uses the same names in lowercase.
     lines.filter(|(line, _)| !line.is_empty() && !line.starts_with('#') && *line != "[default]").map(variable).collect()
 }
 

@@ -1,4 +1,5 @@
-//! `backup init`, `now`, `list`, `prune`, and `verify` without a path: the commands that have the cluster work on its repository.
+//! Implements the commands that run an operation on the backup repository: `backup init`, `now`, `list`, `prune`, and
+//! `verify` without a path.
 
 use std::path::{Path, PathBuf};
 
@@ -18,18 +19,18 @@ use crate::view::repository::Backups;
 /// Arguments of `backup init`.
 #[derive(Debug, Args)]
 pub(super) struct Init {
-    /// s3:https://HOST/BUCKET, sftp:USER@HOST:PATH, or a directory of one node.
+    /// s3:https://HOST/BUCKET, sftp:USER@HOST:PATH, or a directory on a node.
     #[arg(value_name = "REPOSITORY")]
     address: String,
-    /// File with the recovery key, which becomes the repository's password.
+    /// Recovery key file; the key becomes the repository password.
     #[arg(long, value_name = "PATH")]
     recovery_key_file: PathBuf,
-    /// The node that has the directory.
+    /// Node that holds the repository directory.
     #[arg(long)]
     node: Option<String>,
     #[command(flatten)]
     login: Login,
-    /// Begin an empty repository where the cluster's own is gone.
+    /// Create an empty repository if the cluster's repository is lost.
     #[arg(long)]
     anew: bool,
 }

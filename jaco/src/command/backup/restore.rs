@@ -1,4 +1,5 @@
-//! `backup restore`: shows the plan of a restore from the repository, asks, and has the cluster carry out that very plan.
+//! Implements `backup restore`, which shows the restore plan, prompts for confirmation, and has the cluster execute
+//! exactly that plan.
 
 use clap::{ArgGroup, Args};
 use jaco_client::Client;
@@ -21,30 +22,30 @@ use crate::view::repository::RestorePlan;
 #[command(override_usage = "jaco backup restore <DEPLOYMENT|VOLUME> [--at <TIME>] [--as <NAME>]\n       \
                             jaco backup restore --node <DEAD NODE>\n       jaco backup restore --missing")]
 pub(super) struct Arguments {
-    /// A deployment, or one volume such as shop/db.
+    /// A deployment, or a single volume such as shop/db.
     name: Option<String>,
-    /// Alone: bring the data of this dead node to others. With a name: only the copies on this node.
+    /// Restore this dead node's data to other nodes; with a name, restore only the copies on this node.
     #[arg(long)]
     node: Option<String>,
-    /// Bring back every volume that a replica waits for.
+    /// Restore every missing volume that a replica is waiting for.
     #[arg(long, conflicts_with = "name")]
     missing: bool,
-    /// The newest backup up to this time: "2026-12-29 14:05" in UTC, RFC 3339, or an age such as 2h.
+    /// Use the newest backup up to this time: "2026-12-29 14:05" (UTC), RFC 3339, or an age such as 2h.
     #[arg(long, value_name = "TIME", value_parser = parse_time)]
     at: Option<u64>,
-    /// Make a second deployment of this name, without routes, ports and jobs.
+    /// Restore as a new deployment, without routes, ports or jobs.
     #[arg(long = "as", value_name = "NAME", requires = "name", conflicts_with = "node")]
     second: Option<String>,
-    /// The node for data that has none; by default one that may run its services.
+    /// Node for data that has no node [default: any eligible node].
     #[arg(long, value_name = "NODE")]
     to: Option<String>,
-    /// Do not keep the content that is replaced for 7 days.
+    /// Discard the replaced data instead of keeping it for 7 days.
     #[arg(long)]
     discard: bool,
     /// Only show the plan.
     #[arg(long)]
     dry_run: bool,
-    /// Do not ask.
+    /// Do not prompt for confirmation.
     #[arg(long)]
     yes: bool,
 }
@@ -72,7 +73,7 @@ pub(super) async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> R
     }
     if !arguments.yes {
         let plan = call(&client, request.clone(), invocation).await?;
-        // A plan without volumes changes nothing, and the next call says why.
+        // A plan without volumes changes nothing, and the next call reports why.
         if !plan.volumes.is_empty() || !request.second.is_empty() {
             show(&plan);
             confirm("Restore?").await?;
@@ -86,7 +87,8 @@ fn show(plan: &RestorePlan) {
     write_stderr_verbatim(&plan.text(stderr_screen().as_ref(), now_ms()));
 }
 
-/// Returns the plan, with what was done. A restore shows its plan first, unless that was confirmed.
+/// Sends a restore request and returns the plan and its result. A real restore prints its plan first, unless the user
+/// already confirmed it.
 pub async fn call(
     client: &Client,
     request: RestoreBackupRequest,

@@ -1,6 +1,7 @@
-//! `backup schedule`: writes, shows or removes the systemd timer that runs `jaco backup --dir` on this node.
+//! Implements `backup schedule`, which installs, shows or removes the systemd timer that runs `jaco backup --dir` on
+//! this node.
 //!
-//! The daemon's sandbox lets it write only to its own directory, so the daemon does not make these backups itself.
+//! The daemon cannot create these backups itself, because its systemd sandbox allows writes only to its own directory.
 
 use std::io;
 use std::path::Path;
@@ -22,7 +23,7 @@ use crate::{private_file, programs};
 const UNITS: &str = "/etc/systemd/system";
 const TIMER: &str = "jaco-backup.timer";
 const SERVICE: &str = "jaco-backup.service";
-/// The line of a unit whose directory has had the file [`set::LOCK`] from the beginning. systemd ignores such keys.
+/// The unit file line which records that the directory was set up with a [`set::LOCK`] file. systemd ignores `X-` keys.
 const MARKED: &str = "X-DirectoryIsMarked=yes";
 
 /// Arguments of `backup schedule`.
@@ -30,10 +31,10 @@ const MARKED: &str = "X-DirectoryIsMarked=yes";
 pub(super) struct Arguments {
     #[command(flatten)]
     sets: Settings,
-    /// When, as systemd writes it: hourly, "Sun 04:00", …
+    /// Schedule in systemd syntax: hourly, "Sun 04:00", …
     #[arg(long, value_name = "TIME", default_value = "03:30", requires = "dir")]
     at: String,
-    /// End the schedule; the backups stay.
+    /// Remove the schedule; existing backups are kept.
     #[arg(long, conflicts_with = "dir")]
     off: bool,
 }
@@ -68,8 +69,9 @@ pub(super) async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> R
     invocation.printer().show(&describe().await)
 }
 
-/// Refuses the directory of this node's schedule when it is not there any more. Its disk may not be mounted, and the backup would fill the
-/// system disk, and be lost with it. A mount point stays when its disk goes, so the file [`set::LOCK`] is looked for.
+/// Fails if the directory of this node's schedule no longer exists. Its disk may be unmounted, in which case the backup
+/// would fill the system disk and be lost with it. A mount point outlives its disk, so the check looks for the
+/// [`set::LOCK`] file.
 pub(super) fn check_directory(directory: &Path) -> Result<(), UserError> {
     let is_scheduled =
         |schedule: &Schedule| std::path::absolute(directory).is_ok_and(|path| path == Path::new(&schedule.directory));
@@ -89,7 +91,7 @@ fn invalid(text: String) -> UserError {
     UserError::new(ErrorCode::ValidationFailed, text)
 }
 
-/// The names and texts of both units. Pure.
+/// Returns the names and contents of both units, without side effects.
 fn units(program: &Path, directory: &Path, arguments: &Arguments) -> Result<[(&'static str, String); 2], UserError> {
     let (Settings { keep, no_volumes, freeze, .. }, at) = (&arguments.sets, &arguments.at);
     let [program, directory] = [program, directory].map(|path| path.to_string_lossy());
@@ -146,7 +148,7 @@ async fn remove() -> io::Result<()> {
     systemctl(&["daemon-reload"]).await.map(drop)
 }
 
-/// The settings in the units of this node.
+/// The settings read from this node's installed units.
 struct Schedule {
     at: String,
     directory: String,

@@ -1,6 +1,7 @@
-//! `backup --dir`: writes a backup set, which is a folder with the cluster's state, its own images and its volumes, and removes old sets.
+//! Implements `backup --dir`, which writes a backup set and removes old sets. A set is a directory with the cluster
+//! state, the images stored only in the cluster, and the volumes.
 //!
-//! A set appears under its name only when it is on disk. Old sets go only after that.
+//! A set is renamed to its final name only after it is synced to disk. Old sets are removed after that.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -29,28 +30,29 @@ use crate::view::volume::name;
 
 const NODES_RETURN: Duration = Duration::from_secs(60);
 const NOBODY: u32 = 65534;
-/// The bit of a mode that lets all users write.
+/// The world-writable mode bit.
 const WRITABLE_BY_ALL: u32 = 0o002;
-/// The bit with which only its owner may rename or remove an entry of a directory, as in `/tmp`.
+/// The sticky bit: only an entry's owner can rename or remove it, as in `/tmp`.
 const STICKY: u32 = 0o1000;
-/// Time for all volumes, below the limit of the timer's service. Each may take half of what is left, so that one that hangs costs no other.
+/// Timeout for all volumes, shorter than the systemd service's timeout. Each volume may use half of the remaining time,
+/// so that one that hangs does not block the others.
 const VOLUMES_LIMIT: Duration = Duration::from_secs(18 * 3600);
 const IMAGE_LIMIT: Duration = Duration::from_secs(30 * 60);
 const PARTIAL: &str = ".jaco-partial";
-/// Keeps two backups out of one directory. It also marks a directory as one for backups.
+/// The lock file that prevents concurrent backups to one directory. It also marks the directory as a backup directory.
 pub(super) const LOCK: &str = ".jaco-lock";
 
-/// The flags for backup sets.
+/// Flags for backup sets.
 #[derive(Debug, Args)]
 #[command(mut_arg("freeze", |flag| flag.requires("dir").conflicts_with("no_volumes")))]
 pub(super) struct Settings {
-    /// Write state and volumes to a new folder in this directory.
+    /// Write the cluster state and volumes to a new subdirectory of DIR.
     #[arg(long, value_name = "DIR")]
     pub(super) dir: Option<PathBuf>,
-    /// How many backups stay there.
+    /// Number of backups to keep in the directory.
     #[arg(long, value_name = "N", default_value_t = 7, requires = "dir", value_parser = clap::value_parser!(u16).range(1..))]
     pub(super) keep: u16,
-    /// Leave the volumes out.
+    /// Exclude volumes.
     #[arg(long, requires = "dir")]
     pub(super) no_volumes: bool,
     #[command(flatten)]
@@ -69,10 +71,10 @@ pub(super) async fn run(settings: &Settings, invocation: &Invocation<'_>) -> Res
     private_file::make_directory(directory)?;
     check_owners(directory)?;
     let _lock = lock(directory)?;
-    // A missed backup is made up for right after a boot. A node that stays away is reported below.
+    // A missed backup runs right after boot, so wait for the other nodes. A node that stays down is reported below.
     jaco_upgrade::until_all_work(&client, NODES_RETURN).await.ok();
     let partial = directory.join(PARTIAL);
-    // A backup that was killed leaves this folder behind.
+    // A killed backup leaves this directory behind.
     fs::remove_dir_all(&partial).ok();
     private_file::make_directory(&partial)?;
     let set = folder_for_now(directory);
@@ -96,19 +98,19 @@ pub(super) async fn run(settings: &Settings, invocation: &Invocation<'_>) -> Res
     invocation.printer().show(&Sentence::new(text, &facts.path, &facts))
 }
 
-/// Gives the finished folder its name in `directory`, so that both survive a loss of power.
+/// Renames the finished set to its final name in `directory`, and syncs both so that they survive a power failure.
 fn publish(partial: &Path, set: &Path, directory: &Path) -> io::Result<()> {
     File::open(partial)?.sync_all()?;
     fs::rename(partial, set)?;
     File::open(directory)?.sync_all()
 }
 
-/// Refuses a path that another user could replace or fill, since root works on it each night.
+/// Rejects a path that another user could replace or write to, because root uses it every night.
 pub(super) fn check_owners(path: &Path) -> Result<(), UserError> {
     let path = path.canonicalize().map_err(at_path(path)).map_err(local)?;
     for part in path.ancestors() {
         let found = fs::metadata(part).map_err(at_path(part)).map_err(local)?;
-        // An NFS server usually shows root's files as those of nobody.
+        // An NFS server usually squashes root to nobody.
         let is_squashed = found.uid() == NOBODY && crate::linux::is_on_nfs(part);
         let is_ours = found.uid() == 0 || found.uid() == rustix::process::geteuid().as_raw() || is_squashed;
         let all_may_write = found.mode() & WRITABLE_BY_ALL != 0;
@@ -125,7 +127,7 @@ pub(super) fn check_owners(path: &Path) -> Result<(), UserError> {
     Ok(())
 }
 
-/// Opens the file [`LOCK`] of a directory, and makes it if it is missing.
+/// Opens the directory's [`LOCK`] file, creating it if necessary.
 pub(super) fn mark(directory: &Path) -> Result<File, UserError> {
     let path = directory.join(LOCK);
     File::options().mode(0o600).append(true).create(true).open(&path).map_err(at_path(&path)).map_err(local)
@@ -162,7 +164,7 @@ async fn fill(
     Ok(index)
 }
 
-/// Saves the volumes in use. One that cannot be saved is no error: the index names it as missing.
+/// Saves the volumes in use. A volume that cannot be saved is not an error: the index lists it as missing.
 async fn add_volumes(
     client: &Client,
     set: &Path,
@@ -173,7 +175,7 @@ async fn add_volumes(
     let listed = client.volume_list(ListRequest {}, invocation.deadline(NORMAL)).await?;
     index.missing.extend(listed.unanswered.iter().map(|(node, reason)| format!("the volumes of {node}: {reason}")));
     index.left_out.clone_from(&listed.unlisted);
-    // Such a set must not push out the last one that has the volume.
+    // A set that lacks a volume must not displace the last set that contains it.
     let gone = listed
         .missing
         .iter()
@@ -190,7 +192,7 @@ async fn add_volumes(
             Ok(saved) => index.volumes.extend(saved),
             Err(error) => {
                 let names = group.iter().map(|volume| format!("{} of {}", name(volume), volume.host));
-                // The advice about a freeze is long, and the same for each group.
+                // A freeze error includes a long hint that is the same for every group, so report it once.
                 if freeze_limit.is_some() {
                     failed_by_reason.entry(error.message).or_default().extend(names);
                 } else {
@@ -203,7 +205,8 @@ async fn add_volumes(
     Ok(())
 }
 
-/// Old data must not pass for today's: it would push out the sets with the newer data, which the operator has yet to restore.
+/// Fails if the node's data is outdated. Backing it up would displace the sets with newer data, which the operator has
+/// yet to restore.
 async fn check_is_current(client: &Client, volume: &Volume, deadline: Deadline) -> Result<(), UserError> {
     let nodes = client.cluster_status(ClusterStatusRequest {}, deadline).await?.nodes;
     let Some(node) = nodes.iter().find(|node| node.hostname == volume.host) else { return Ok(()) };
@@ -213,7 +216,7 @@ async fn check_is_current(client: &Client, volume: &Volume, deadline: Deadline) 
     }
 }
 
-/// The volumes in use, as they are copied together: with a freeze those of one deployment on one node, and otherwise each alone.
+/// Groups the volumes in use by how they are copied: per deployment and node with a freeze, otherwise one at a time.
 fn groups(volumes: &[Volume], freezes: bool) -> Vec<Vec<&Volume>> {
     let used = volumes.iter().filter(|volume| !volume.services.is_empty());
     if !freezes {
@@ -233,7 +236,7 @@ async fn save(
     freeze_limit: Option<Duration>,
     invocation: &Invocation<'_>,
 ) -> Result<Vec<SavedVolume>, UserError> {
-    // The names come from another node, and must not lead out of the folder.
+    // The names come from another node, so prevent path traversal.
     let file_of = |volume: &Volume| format!("{}@{}.tar.gz", volume.engine_name, volume.host).replace('/', "_");
     let paths = Vec::from_iter(volumes.iter().map(|volume| set.join(file_of(volume))));
     if let Some(first) = volumes.first() {

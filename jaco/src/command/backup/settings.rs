@@ -18,48 +18,48 @@ use crate::view::repository_status::RepositoryStatus;
 #[command(arg_required_else_help = true, group(ArgGroup::new("when").args(["every", "at", "cron", "off"])))]
 #[command(group(ArgGroup::new("zoned").args(["every", "at", "cron", "verify"]).multiple(true)))]
 pub(super) struct Arguments {
-    /// The deployment whose times and retention these are; by default the whole cluster.
+    /// Deployment to configure [default: the whole cluster].
     deployment: Option<String>,
-    /// Back up this often, such as 15m or 6h.
+    /// Back up at this interval, such as 15m or 6h.
     #[arg(long, value_name = "DURATION", value_parser = cron_of_interval)]
     every: Option<String>,
-    /// Back up each day at this time.
+    /// Back up daily at this time.
     #[arg(long, value_name = "HH:MM", value_parser = cron_of_time)]
     at: Option<String>,
-    /// Back up at the times of a crontab line, such as "0 2,14 * * 1-5".
+    /// Back up on a cron schedule, such as "0 2,14 * * 1-5".
     #[arg(long, value_name = "SCHEDULE")]
     cron: Option<String>,
-    /// Make no backups by themselves.
+    /// Disable scheduled backups.
     #[arg(long)]
     off: bool,
-    /// The zone of the times that this command sets.
+    /// Time zone for the schedules set by this command.
     #[arg(long, value_name = "ZONE", default_value = "UTC", requires = "zoned")]
     time_zone: String,
-    /// Keep every backup of this span before the newest; at first 2d.
+    /// Keep all backups within this time of the newest (initially 2d).
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     keep_within: Option<Duration>,
-    /// Keep the last backup of so many days; at first 14.
+    /// Number of daily backups to keep (initially 14).
     #[arg(long, value_name = "N")]
     keep_daily: Option<u32>,
-    /// Keep the last backup of so many weeks; at first 8.
+    /// Number of weekly backups to keep (initially 8).
     #[arg(long, value_name = "N")]
     keep_weekly: Option<u32>,
-    /// Keep the last backup of so many months; at first 6.
+    /// Number of monthly backups to keep (initially 6).
     #[arg(long, value_name = "N")]
     keep_monthly: Option<u32>,
-    /// A backup fails if its freeze would last longer; at first 10s, at most 50s.
+    /// Fail a backup whose freeze exceeds this (initially 10s, at most 50s).
     #[arg(long, value_name = "DURATION", value_parser = parse_limit)]
     freeze_limit: Option<Duration>,
-    /// Forget the earlier times, retention and limit first.
+    /// Reset the schedule, retention and freeze limit first.
     #[arg(long)]
     reset: bool,
-    /// Back up this volume no more, such as shop/cache. Repeatable.
+    /// Exclude this volume, such as shop/cache (repeatable).
     #[arg(long, value_name = "VOLUME")]
     leave_out: Vec<String>,
-    /// Back up a volume again that was left out. Repeatable.
+    /// Include a previously excluded volume (repeatable).
     #[arg(long, value_name = "VOLUME")]
     include: Vec<String>,
-    /// When to run `jaco backup verify`: a crontab line, a word such as @weekly, or off.
+    /// Restore test schedule: a cron expression, such as @weekly, or off.
     #[arg(long, value_name = "SCHEDULE", conflicts_with = "deployment")]
     verify: Option<String>,
 }
@@ -86,7 +86,7 @@ pub(super) async fn set(arguments: &Arguments, invocation: &Invocation<'_>) -> R
     let Arguments { every, at, cron, .. } = arguments;
     let schedule = |cron: &str| BackupSchedule { cron: cron.to_owned(), time_zone: arguments.time_zone.clone() };
     let times = [every, at, cron].into_iter().find_map(Option::as_deref);
-    // An empty variable in a script must not switch the backups off.
+    // An empty variable in a script must not disable backups.
     if times.into_iter().chain(arguments.verify.as_deref()).chain(arguments.deployment.as_deref()).any(str::is_empty) {
         return Err(jaco_types::UserError::new(
             jaco_types::ErrorCode::Usage,

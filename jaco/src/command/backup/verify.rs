@@ -1,4 +1,5 @@
-//! `backup verify`: has `jacod` restore the state of a backup into a throw-away directory, and reads its images and volumes to the end.
+//! Implements `backup verify`, which has `jacod` restore a backup's cluster state into a temporary directory, and then
+//! reads all its images and volumes.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -20,14 +21,14 @@ use crate::text::one_line;
 /// Arguments of `backup verify`.
 #[derive(Debug, Args)]
 pub(super) struct Arguments {
-    /// A backup's file or folder, or the directory of a schedule for its newest. Without it: the newest in the repository.
+    /// Backup file or set, or a directory of sets to use the newest [default: the newest backup in the repository].
     path: Option<PathBuf>,
-    /// File with the recovery key, to show that it opens the secrets.
+    /// Check that the recovery key in this file decrypts the secrets.
     #[arg(long, value_name = "PATH")]
     recovery_key_file: Option<PathBuf>,
 }
 
-/// The content of a backup. `jacod` reports all but the path, the images and the volumes.
+/// The contents of a backup. `jacod` reports everything except the path, the images and the volumes.
 #[derive(Debug, Serialize, Deserialize)]
 struct Content {
     #[serde(default)]
@@ -126,7 +127,7 @@ fn damaged(text: &str) -> UserError {
     UserError::new(ErrorCode::BackupIncompatible, text)
 }
 
-/// A volume may be larger than any temporary directory, so it is not unpacked.
+/// Reads a volume archive without extracting it, because it may not fit in any temporary directory.
 fn read_volume(set: &Path, saved: SavedVolume) -> io::Result<VolumeContent> {
     let path = set.join(&saved.file);
     if saved.file.contains('/') || set::digest(&path)? != saved.sha256 {

@@ -1,4 +1,4 @@
-//! Unpacks an archive that the programs of a sandbox may have written.
+//! Extracts an archive that untrusted processes in a sandbox may have written.
 
 use std::fs;
 use std::io::{self, Read};
@@ -6,7 +6,7 @@ use std::path::Path;
 
 const MOST_BYTES: u64 = 4 << 30;
 
-/// Unpacks into `folder`, of which only `copy` is used afterwards.
+/// Extracts the archive into `folder`. Only `copy` is used afterward.
 pub(super) fn unpack(archive: &mut dyn Read, folder: &Path, copy: &Path) -> io::Result<()> {
     let mut bounded = archive.take(MOST_BYTES);
     let unpacked = tar::Archive::new(&mut bounded).unpack(folder);
@@ -14,14 +14,15 @@ pub(super) fn unpack(archive: &mut dyn Read, folder: &Path, copy: &Path) -> io::
         return Err(io::Error::other("a copy from a sandbox has at most 4 GiB"));
     }
     unpacked?;
-    // Without it the archive is empty or cut, and the sandbox says why.
+    // If the copy is missing, the archive was empty or truncated, and the sandbox reports why.
     if copy.symlink_metadata().is_err() {
         return Ok(());
     }
     check_links(&folder.canonicalize()?.join(copy.file_name().unwrap_or_default()))
 }
 
-/// Whoever reads the copy would else read a file of this machine that the sandbox has chosen.
+/// Rejects symlinks that point outside the copy. Otherwise, a reader of the copy could be led to a local file that the
+/// sandbox chose.
 fn check_links(copy: &Path) -> io::Result<()> {
     let mut paths = vec![copy.to_owned()];
     while let Some(path) = paths.pop() {

@@ -1,4 +1,4 @@
-//! Reads the stream of `logs`, prints its lines, and resumes it so that none is printed twice.
+//! Reads and prints the `logs` stream, and resumes it after a disconnect without repeating lines.
 
 use std::collections::BTreeMap;
 use std::io::IsTerminal;
@@ -27,31 +27,32 @@ fn cannot_search() -> Failure {
     UserError::new(ErrorCode::VersionIncompatible, text).into()
 }
 
-/// Requests log lines, and remembers which ones were printed.
+/// Requests log lines and tracks which ones were printed.
 pub(super) struct Lines {
     pub(super) request: LogsRequest,
-    /// The lines of a daemon that does not know the search must not be printed.
+    /// Whether this is a search. Lines from a daemon that does not support searching must then not be printed.
     pub(super) is_search: bool,
     pub(super) shows_time: bool,
-    /// The request names a sandbox in the place of a replica.
+    /// Whether the request's replica ID names a sandbox.
     pub(super) is_of_sandbox: bool,
-    /// After the stored lines that were printed. A daemon without stored logs gives none; then the times of the lines serve.
+    /// The position after the last stored line that was printed. A daemon without stored logs sends no cursor, so
+    /// timestamps are used instead.
     cursor: Option<LogCursor>,
-    /// All lines up to this time were printed. A resumed stream begins a little earlier.
+    /// All lines up to this time were printed. A resumed stream starts slightly earlier.
     complete: Option<Instant>,
     opened: Option<Instant>,
     printed: Printed,
-    /// Whether the daemon has said that lines are missing.
+    /// Whether the daemon reported missing lines.
     warned: bool,
     on_terminal: bool,
-    /// The colour of each replica, on a terminal that shows colours.
+    /// The color of each replica, if the terminal supports color.
     colours: Option<BTreeMap<String, u8>>,
 }
 
-/// How far back the daemon looks for a request without `since_ms`.
+/// The daemon's default for a request without `since_ms`.
 pub(super) const DEFAULT_SINCE: Duration = Duration::from_secs(300);
 
-/// Cyan, yellow, green, magenta, blue, and the bright ones; red is for errors.
+/// Cyan, yellow, green, magenta, blue, and their bright variants. Red is reserved for errors.
 const COLOURS: [u8; 10] = [36, 33, 32, 35, 34, 96, 93, 92, 95, 94];
 
 impl Lines {
@@ -71,7 +72,7 @@ impl Lines {
         }
     }
 
-    /// Prints the existing lines, in the order of time.
+    /// Prints the existing lines in chronological order.
     pub(super) async fn read_whole(
         &mut self,
         client: &Client,
@@ -94,7 +95,8 @@ impl Lines {
         }
     }
 
-    /// Follows the logs after the existing lines were read. If the connection was lost meanwhile, those lines are requested again.
+    /// Follows the logs after the existing lines were read. If the connection was lost during that read, those lines
+    /// are requested again.
     pub(super) async fn follow_after(
         mut self,
         read: Result<(), Failure>,
@@ -103,7 +105,8 @@ impl Lines {
         deadline: Deadline,
     ) -> Result<(), Failure> {
         match read {
-            // Without a cursor `--tail 0` repeats its request: a resumed one would also print lines of the last seconds.
+            // Without a cursor, `--tail 0` repeats its original request, because a resumed one would also print lines
+            // from the last few seconds.
             Ok(()) if self.cursor.is_some() || self.request.tail != Some(0) => self.complete = self.opened,
             Ok(()) => {}
             Err(Failure::Errors(errors)) if errors.iter().all(is_lost) && self.opened.is_some() => {}
@@ -143,7 +146,7 @@ impl Lines {
         printer.items(&shown)
     }
 
-    /// The request for the next stream. After a lost connection it begins where the last stream ended.
+    /// Returns the request for the next stream. After a lost connection, it starts where the previous stream ended.
     fn resumed(&self, now: Instant) -> LogsRequest {
         let mut request = self.request.clone();
         request.search.iter_mut().for_each(|search| search.after.clone_from(&self.cursor));
@@ -157,7 +160,7 @@ impl Lines {
         request
     }
 
-    /// The colour of a replica. A replica without one gets the next colour.
+    /// Returns the replica's color, assigning the next one on first use.
     fn colour(&mut self, replica: &str) -> Option<u8> {
         let colours = self.colours.as_mut()?;
         let next = COLOURS[colours.len() % COLOURS.len()];
@@ -223,7 +226,7 @@ mod tests {
             assert!(lines.printed.is_new(&line));
         }
         lines.printed.expect_repeats();
-        // New are the third line of the same millisecond, and the line of a replica without printed lines.
+        // Only the third line with the same timestamp, and the line of a replica with no printed lines, are new.
         let repeated = [(line("a", 1), false), (line("a", 2), false), (line("a", 2), false), (line("a", 2), true)];
         for (line, new) in
             repeated.into_iter().chain([(line("c", 1), true), (line("b", 9), false), (line("b", 9), true)])

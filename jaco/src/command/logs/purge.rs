@@ -1,4 +1,4 @@
-//! `logs purge`: removes a text, or all lines, from the stored logs on all nodes.
+//! Implements `logs purge`, which removes a text, or all lines, from the stored logs on all nodes.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -14,7 +14,7 @@ use crate::text::one_line;
 use crate::view::facts::PurgedLogs;
 use crate::view::simple::Sentence;
 
-/// Each node unpacks all lines of the deployment, twice.
+/// Default timeout. It is long because each node decompresses all of the deployment's logs twice.
 const DEADLINE: Duration = Duration::from_secs(3600);
 const LEAST_LINE_BYTES: usize = 4;
 
@@ -26,13 +26,13 @@ Examples:
   jaco logs purge shop --file leaked.key   each line of the file
   jaco logs purge shop/web --all")]
 pub struct Arguments {
-    /// A deployment or one of its services. It may have been deleted.
+    /// A deployment or one of its services, even if it was deleted.
     #[arg(value_name = "DEPLOYMENT[/SERVICE]", value_parser = parse_deployment_or_service)]
     target: ServiceReference,
-    /// Has the text [default: standard input].
+    /// Read the text to purge from this file [default: standard input].
     #[arg(long, value_name = "FILE")]
     file: Option<PathBuf>,
-    /// Delete all lines.
+    /// Delete all log lines.
     #[arg(long, conflicts_with = "file")]
     all: bool,
 }
@@ -46,7 +46,8 @@ pub(super) async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> R
         }
         let text = String::from_utf8_lossy(&text);
         texts.extend(text.lines().map(str::trim).map(str::to_owned));
-        // Brackets and blank lines of a file are no secret. The daemon refuses a text that has nothing else.
+        // Short lines such as brackets and blank lines are not secret. The daemon rejects a text that contains nothing
+        // else.
         if texts.iter().any(|line| line.len() >= LEAST_LINE_BYTES) {
             texts.retain(|line| line.len() >= LEAST_LINE_BYTES);
         }

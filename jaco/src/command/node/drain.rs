@@ -1,4 +1,4 @@
-//! `node drain`: moves the replicas off a node, and warns of the data that they leave there.
+//! Implements `node drain`, which moves replicas off a node and warns about the data that they leave behind.
 
 use jaco_client::Client;
 use jaco_proto::v1::{ListRequest, ListVolumesResponse, NodeDrainRequest, NodeListRequest, NodeState, Volume};
@@ -12,14 +12,14 @@ use crate::question::Countdown;
 use crate::view::node_list::Drained;
 use crate::wait::node::{Goal, until_done};
 
-/// The volumes and paths of a node that services use.
+/// Returns the node's volumes and host paths that services use.
 fn used_copies<'a>(listed: &'a ListVolumesResponse, hostname: &str) -> Vec<&'a Volume> {
     let copies = listed.volumes.iter().chain(&listed.missing).chain(&listed.paths);
     let is_used = |copy: &Volume| !copy.services.is_empty() && !copy.is_scaled_down;
     copies.filter(|copy| copy.host.eq_ignore_ascii_case(hostname) && is_used(copy)).collect()
 }
 
-/// Those of them that a later list shows without a service.
+/// Returns the copies in `used` that no service uses in the later listing.
 fn left_copies<'a>(used: &[&'a Volume], after: &ListVolumesResponse) -> impl Iterator<Item = &'a Volume> {
     used.iter().copied().filter(|copy| {
         let mut unused = after.volumes.iter().filter(|now| now.services.is_empty());
@@ -50,10 +50,11 @@ pub(super) async fn run(
     invocation: &Invocation<'_>,
 ) -> Result<(), Failure> {
     let client = invocation.connect().await?;
-    // Afterwards no service uses the node's volumes, so the list would not tell which of them were given up.
+    // List before the drain. Afterward no service uses the node's volumes, so the listing would not show which ones
+    // were abandoned.
     let list = async || client.volume_list(ListRequest {}, invocation.deadline(SHORT)).await;
     let before = if force || waits { list().await } else { Ok(Default::default()) };
-    // A list that fails must not keep an operator from draining a node.
+    // A failed listing must not prevent an operator from draining a node.
     let or_warn = |listed: Result<ListVolumesResponse, UserError>| {
         listed.unwrap_or_else(|error| {
             invocation.warn(&not_listed(hostname, &error.message));
@@ -63,7 +64,7 @@ pub(super) async fn run(
     let mut losses = Vec::from_iter(before.as_ref().err().map(|error| not_listed(hostname, &error.message)));
     let before = before.unwrap_or_default();
     let used = used_copies(&before, hostname);
-    // The volumes of a silent node are listed as missing only once it counts as down.
+    // An unresponsive node's volumes are listed as missing only after the node is marked down.
     let mut unanswered =
         before.unanswered.iter().filter(|(host, _)| used.is_empty() && host.eq_ignore_ascii_case(hostname));
     losses.extend(unanswered.next().map(|(_, reason)| not_listed(hostname, reason)));
@@ -73,12 +74,12 @@ pub(super) async fn run(
     } else {
         losses.iter().for_each(|text| invocation.warn(text));
     }
-    // A node that hangs delays the list, which must not use up the time of the drain.
+    // A hanging node delays the listing, which must not count against the drain timeout.
     let deadline = invocation.deadline(if waits { WAIT } else { SHORT });
     let request = NodeDrainRequest { hostname: hostname.to_owned(), force, request_id: None };
     let hostname = client.node_drain(request, deadline).await?.hostname;
     let progress = if waits { Some(until_done(&client, &hostname, Goal::Drained, deadline).await?) } else { None };
-    // Without --force only the services with `reschedule: always` leave their data.
+    // Without --force, only services with `reschedule: always` leave their data behind.
     if !force && !used.is_empty() {
         left_copies(&used, &or_warn(list().await)).for_each(|copy| invocation.warn(&going_without(copy)));
     }
@@ -96,7 +97,7 @@ pub(super) async fn run(
     Err(still_runs(&client, &hostname, &names, force, invocation).await.into())
 }
 
-/// The error for the replicas `names`, which cannot leave the node, with the ways out.
+/// Returns the error, with possible remedies, for the replicas `names` that cannot leave the node.
 async fn still_runs(
     client: &Client,
     hostname: &str,

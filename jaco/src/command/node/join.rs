@@ -1,4 +1,4 @@
-//! `node issue-join-token` and `node join`: let a machine become a node of the cluster.
+//! Implements `node issue-join-token` and `node join`, which add a host to the cluster.
 
 use std::time::Duration;
 
@@ -18,15 +18,15 @@ use crate::wait::daemon_ready;
 /// Flags of `node join`.
 #[derive(Debug, Args)]
 pub struct JoinArguments {
-    /// Any node's API.
+    /// API address of any cluster node.
     #[arg(long, value_name = "HOST:PORT", value_parser = parse_peer)]
     peer: String,
-    /// Do not make systemd start jacod at boot.
+    /// Do not enable jacod to start at boot.
     #[arg(long)]
     no_systemd_enable: bool,
 }
 
-/// The longest time for which a join token can be valid.
+/// The maximum lifetime of a join token.
 const LONGEST_VALIDITY: Duration = Duration::from_secs(7 * 24 * 3600);
 
 pub(super) fn parse_validity(text: &str) -> Result<Duration, String> {
@@ -37,7 +37,7 @@ pub(super) fn parse_validity(text: &str) -> Result<Duration, String> {
     Ok(validity)
 }
 
-/// `host:port`, an IPv6 address in brackets.
+/// Validates a `host:port` address. An IPv6 address must be in brackets.
 fn parse_peer(text: &str) -> Result<String, String> {
     let port =
         text.rsplit_once(':').filter(|(host, _)| !host.is_empty() && (!host.contains(':') || host.ends_with(']')));

@@ -1,4 +1,4 @@
-//! `node label`: shows and changes the labels of a node.
+//! Implements `node label`, which shows and changes node labels.
 
 use jaco_proto::v1::NodeLabelsRequest;
 use jaco_types::{ErrorCode, UserError};

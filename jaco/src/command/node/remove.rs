@@ -1,4 +1,4 @@
-//! `node remove`: takes a node out of the cluster, and warns of the data and the keys that it had.
+//! Implements `node remove`, which removes a node from the cluster and warns about the data and keys that it held.
 
 use jaco_proto::v1::{ListRequest, ListVolumesResponse, NodeListRequest, NodeRemoveRequest};
 
@@ -21,7 +21,7 @@ pub(super) async fn run(
     let hostname = client.node_remove(request, deadline).await?.hostname;
     let (removed, others): (Vec<_>, Vec<_>) = nodes.into_iter().partition(|node| node.hostname == hostname);
     if let [removed] = removed.as_slice() {
-        // This is done before the wait, which may fail when the removed node is the one that this client is connected to.
+        // Do this before waiting, because the wait may fail if this client is connected to the removed node.
         invocation.replace_node_in_context(
             &removed.grpc_address,
             others.into_iter().map(|node| node.grpc_address).collect(),
@@ -29,7 +29,7 @@ pub(super) async fn run(
     }
     let progress = if waits { Some(until_done(&client, &hostname, Goal::Removed, deadline).await?) } else { None };
     invocation.printer().show(&Removed::new(hostname.clone(), force, progress))?;
-    // The removal has succeeded, also if this client was connected to that node and gets no list any more.
+    // The removal succeeded even if the listing fails because this client was connected to the removed node.
     if force && let Ok(listed) = client.volume_list(ListRequest {}, invocation.deadline(SHORT)).await {
         warn_of_lost_data(&listed, &hostname, invocation);
     }

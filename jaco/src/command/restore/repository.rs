@@ -1,4 +1,5 @@
-//! `restore --repository`: restores the store and the images with the daemon stopped, starts it, and has it fetch the volumes.
+//! Implements `restore --repository`, which restores the cluster state and images while the daemon is stopped, then
+//! starts the daemon and has it restore the volumes.
 
 use std::ffi::OsString;
 use std::time::Duration;
@@ -28,7 +29,7 @@ const START_LIMIT: Duration = Duration::from_secs(120);
 const START_POLL: Duration = Duration::from_millis(200);
 const FETCH_VOLUMES: &str = "jaco backup restore --missing";
 
-/// The flags of a restore from a repository.
+/// Flags for restoring from a repository.
 #[derive(Debug, Args)]
 #[group(id = "from_repository")]
 #[command(next_help_heading = "From a repository")]
@@ -36,21 +37,21 @@ const FETCH_VOLUMES: &str = "jaco backup restore --missing";
     "repository", "at", "no_volumes", "dry_run", "yes", "login_file", "repository_ca_file", "ssh_key_file", "known_hosts_file",
 ])))]
 pub(super) struct Arguments {
-    /// The address, as `jaco backup init` got it.
+    /// Repository address, as passed to `jaco backup init`.
     #[arg(long, value_name = "ADDRESS")]
     repository: Option<String>,
     #[command(flatten)]
     login: Login,
-    /// The newest backup up to this time: "2026-12-29 14:05" in UTC, RFC 3339, or an age such as 2h.
+    /// Use the newest backup up to this time: "2026-12-29 14:05" (UTC), RFC 3339, or an age such as 2h.
     #[arg(long, value_name = "TIME", value_parser = parse_time)]
     at: Option<u64>,
-    /// Leave the volumes for `jaco backup restore --missing`, once more nodes have joined.
+    /// Skip volumes; run `jaco backup restore --missing` after more nodes have joined.
     #[arg(long)]
     no_volumes: bool,
     /// Only show the plan.
     #[arg(long)]
     dry_run: bool,
-    /// Do not ask.
+    /// Do not prompt for confirmation.
     #[arg(long)]
     yes: bool,
 }
@@ -66,7 +67,8 @@ pub(super) async fn run(all: &super::Arguments, invocation: &Invocation<'_>) -> 
     let mut plan_words = words(all, own.at, true);
     if !own.dry_run {
         plan_words.push("--check-data-dir".into());
-        // The lock tells whether a daemon is in the way. The one at the socket may have another data directory.
+        // The lock shows whether a daemon is using the data directory. The daemon behind the socket may use a different
+        // one.
         let will_stop_daemon = has_unit && unit_may_run().await;
         plan_words.extend((!will_stop_daemon).then(|| "--check-lock".into()));
     }
@@ -87,10 +89,10 @@ pub(super) async fn run(all: &super::Arguments, invocation: &Invocation<'_>) -> 
         refuse_member(invocation).await?;
         systemctl(&["stop", SOCKET, UNIT]).await.map_err(of_systemd)?;
     }
-    // A living cluster may have made a newer backup since the plan.
+    // Use the planned backup, even if a running cluster has created a newer one since.
     let restored = ask_with_input::<Restored>(words(all, Some(plan.ended_at_ms), false), Some(&login)).await;
     if has_unit && restored.is_err() {
-        // The error of the restore is the one to show.
+        // Ignore errors here, so that the restore error is the one reported.
         systemctl(&["start", SOCKET]).await.ok();
     }
     let restored = restored?;
@@ -125,7 +127,7 @@ pub(super) async fn run(all: &super::Arguments, invocation: &Invocation<'_>) -> 
 }
 
 fn words(all: &super::Arguments, at_ms: Option<u64>, is_dry_run: bool) -> Vec<OsString> {
-    // Each in one word, so that a value that begins with a hyphen is not taken for a flag.
+    // Pass each flag and value as one argument, so that a value that starts with a hyphen is not parsed as a flag.
     let flag = |name: &str, value: &std::ffi::OsStr| [name.as_ref(), value].join("=".as_ref());
     let mut words = vec!["restore-repository".into(), flag("--recovery-key-file", all.recovery_key_file.as_ref())];
     words.extend(all.from_repository.repository.iter().map(|address| flag("--repository", address.as_ref())));
@@ -136,12 +138,12 @@ fn words(all: &super::Arguments, at_ms: Option<u64>, is_dry_run: bool) -> Vec<Os
     words
 }
 
-/// A unit that is starting or stopping may have a process too.
+/// Returns whether the unit may have a process, which includes while it is starting or stopping.
 async fn unit_may_run() -> bool {
     !matches!(systemd::property(UNIT, "ActiveState").await.as_str(), "inactive" | "failed")
 }
 
-/// The daemon of a node must not be stopped for a restore that would be refused.
+/// Fails if this host belongs to a cluster, so that its daemon is not stopped for a restore that would be rejected.
 async fn refuse_member(invocation: &Invocation<'_>) -> Result<(), UserError> {
     if systemd::property(UNIT, "ActiveState").await != "active" {
         return Ok(());
@@ -162,7 +164,7 @@ async fn refuse_member(invocation: &Invocation<'_>) -> Result<(), UserError> {
     Err(UserError::new(ErrorCode::RestoreNotEmpty, text))
 }
 
-/// Only a ready node is given volumes.
+/// Waits until the node is ready, because volumes are restored only to ready nodes.
 async fn until_ready(invocation: &Invocation<'_>) -> Result<Client, UserError> {
     let ready = async {
         let client = invocation.connect_locally().await?;

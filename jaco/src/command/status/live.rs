@@ -1,4 +1,4 @@
-//! Shows `status -w` on a terminal, where the state is redrawn in place.
+//! Shows `status -w` on a terminal, redrawing the status in place.
 
 use jaco_client::Deadline;
 use tokio::sync::watch;
@@ -11,11 +11,11 @@ use crate::status_stream::StatusStream;
 use crate::terminal::Screen;
 use crate::view::status::Status;
 
-/// Shows the status until the user quits, or until a signal or the deadline ends the watch.
+/// Shows the status until the user quits, a signal arrives, or the deadline expires.
 pub(super) async fn watch(invocation: &Invocation<'_>, mut statuses: StatusStream<'_>) -> Result<(), Failure> {
     let deadline = invocation.deadline_if_given();
     let connected = statuses.connection();
-    // The first snapshot is read before the watch takes over the terminal, so that an error is printed as usual.
+    // Read the first snapshot before taking over the terminal, so that an error is printed normally.
     let Some(first) = deadline.limit(statuses.next(None)).await else {
         return Err(timed_out(deadline.length(), false).into());
     };

@@ -7,14 +7,15 @@ use tempfile::NamedTempFile;
 
 use crate::global::Environment;
 
-/// Every user of the machine can read a program's arguments. So the browser gets a private file that leads to the link, and that must be
-/// kept until it was read. `None` without a desktop or a browser: the link is printed anyway.
+/// Opens the link through a private redirect file, because any local user can read a process's arguments. Keep the
+/// returned file until the browser has read it. Returns `None` without a desktop or a browser; the link is printed
+/// anyway.
 pub(super) fn open(link: &str, environment: Environment<'_>) -> Option<NamedTempFile> {
     environment("DISPLAY").or_else(|| environment("WAYLAND_DISPLAY"))?;
     let mut file = tempfile::Builder::new().prefix("jaco-ui-").suffix(".html").tempfile().ok()?;
     file.write_all(super::gate::leading_to(link).as_bytes()).ok()?;
     let mut opener = Command::new("xdg-open");
-    // In a group of its own, so that Ctrl-C does not close the browser.
+    // Use a separate process group, so that Ctrl-C does not close the browser.
     std::os::unix::process::CommandExt::process_group(&mut opener, 0);
     opener.arg(file.path()).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().ok()?;
     Some(file)

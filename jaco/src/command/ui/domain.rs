@@ -1,4 +1,4 @@
-//! `ui --link` and `ui --log-out`: log browsers in and out at the dashboard's domain.
+//! Implements `ui --link` and `ui --log-out`, which log browsers in to and out of the dashboard domain.
 
 use jaco_client::{Client, secrets};
 use jaco_proto::v1::{EndLoginsRequest, IssueLinkRequest};

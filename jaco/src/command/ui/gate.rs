@@ -1,9 +1,10 @@
-//! Decides which requests on the relay's port may use the login of the context. Pure but for new secrets.
+//! Decides which requests to the local proxy may use the context's credentials. Pure, except for generating secrets.
 //!
-//! Other users of the machine can reach the port, and other sites can have a browser send requests to it. So:
-//! - a request needs the cookie that the one-time link gives;
-//! - the host must be the relay's random name. Cookies ignore the port, so on `localhost` itself any other local program would get this one;
-//! - a change must come from a page of that same host.
+//! Other local users can connect to the port, and other websites can make a browser send requests to it. Therefore:
+//! - A request needs the cookie that the one-time link sets.
+//! - The host must be the proxy's random hostname. Cookies ignore the port, so on plain `localhost` any other local
+//!   server would receive this cookie.
+//! - A state-changing request must come from the same origin.
 
 use std::collections::BTreeSet;
 
@@ -15,18 +16,18 @@ const COOKIE: &str = "jaco_login";
 
 pub(super) struct Gate {
     host: String,
-    /// Of the link that has not been used.
+    /// The code of the current, unused login link.
     code: String,
-    /// The hashes of the cookies, so that the time of a comparison tells nothing.
+    /// Hashes of the session cookies, so that comparison timing leaks nothing.
     logins: BTreeSet<[u8; 32]>,
 }
 
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Decision {
     Pass,
-    /// With the value of `Set-Cookie`.
+    /// Log in, with this `Set-Cookie` value.
     LogIn(String),
-    /// It has used a link once more, and needs none.
+    /// Redirect to the home page: the browser reused a link, but is already logged in.
     GoHome,
     Refuse(StatusCode, &'static str),
 }
@@ -39,7 +40,8 @@ fn hash(secret: &str) -> [u8; 32] {
     Sha256::digest(secret).into()
 }
 
-/// A page that goes on to an address of our own making. After a redirect from a link of another origin, a browser would not send the cookie.
+/// Returns a page that redirects to `address`, which must be trusted. After an HTTP redirect from a cross-origin link,
+/// a browser would not send the cookie.
 pub(super) fn leading_to(address: &str) -> String {
     format!(
         "<!doctype html><html lang=en><meta name=color-scheme content='light dark'><title>JACO</title>\
@@ -52,14 +54,14 @@ impl Gate {
         Gate { host: format!("{:016x}.localhost", rand::random::<u64>()), code: new_secret(), logins: BTreeSet::new() }
     }
 
-    /// It fits a line of 80 columns.
+    /// Returns the login link, which fits in 80 columns.
     pub(super) fn link(&self, port: u16) -> String {
         format!("http://{}:{port}/login?{}", self.host, self.code)
     }
 
     pub(super) fn decide(&mut self, request: &Parts) -> Decision {
         let text = |name| request.headers.get(name).and_then(|value| value.to_str().ok());
-        // The port may be another one, behind `ssh -L`.
+        // Ignore the port, which may differ behind `ssh -L`.
         let host = text(header::HOST).unwrap_or_default();
         if host.split(':').next() != Some(&self.host) {
             return Decision::Refuse(StatusCode::MISDIRECTED_REQUEST, "Use the link that `jaco ui` has printed.");

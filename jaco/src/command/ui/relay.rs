@@ -1,4 +1,4 @@
-//! Serves a browser on loopback, and passes the requests that the gate lets through on to a node.
+//! Serves the browser on loopback, and proxies the requests that the gate allows to a node.
 
 use std::convert::Infallible;
 use std::io;
@@ -17,7 +17,7 @@ use tokio::sync::watch;
 
 use super::gate::{Decision, Gate, leading_to};
 
-/// A browser opens six. Further ones wait until one has been idle for 30 s.
+/// A browser opens six connections. Connections beyond this limit wait until one has been idle for 30 s.
 const CONNECTIONS: usize = 64;
 
 pub(super) struct Relay {
@@ -30,12 +30,12 @@ impl Relay {
         Relay { client, gate: watch::Sender::new(Gate::new()) }
     }
 
-    /// The gate, which changes when its link was used.
+    /// Subscribes to the gate, which changes whenever its link is used.
     pub(super) fn links(&self) -> watch::Receiver<Gate> {
         self.gate.subscribe()
     }
 
-    /// Returns when a listener has failed.
+    /// Serves connections, and returns only when a listener fails.
     pub(super) async fn serve(&self, listeners: &[TcpListener]) -> io::Error {
         let mut connections = FuturesUnordered::new();
         loop {
@@ -53,7 +53,7 @@ impl Relay {
     async fn serve_connection(&self, stream: TcpStream) {
         drop(stream.set_nodelay(true));
         let service = service_fn(|request| async { Ok::<_, Infallible>(self.answer(request).await) });
-        // A browser that leaves a page breaks its stream off, which is no failure.
+        // A browser that leaves a page aborts its stream, which is not an error.
         drop(http1::Builder::new().timer(TokioTimer::new()).serve_connection(TokioIo::new(stream), service).await);
     }
 
@@ -73,7 +73,7 @@ impl Relay {
                 answer
             }
             Decision::Pass => {
-                // The node gets neither the cookie, nor credentials that the browser has chosen.
+                // Forward neither the cookie nor any credentials that the browser supplied.
                 let accepted = head.headers.remove(header::ACCEPT);
                 head.headers = accepted.map(|accepted| (header::ACCEPT, accepted)).into_iter().collect();
                 let answer = self.client.ask_dashboard(Request::from_parts(head, Body::new(body))).await;

@@ -1,4 +1,4 @@
-//! `volume backup`: writes the archives of volumes to files, which appear only when they are whole.
+//! Implements `volume backup`, which writes volume archives to files. A file appears only after it is complete.
 
 use std::io::{self, IsTerminal, Read, Write};
 use std::path::{Path, PathBuf};
@@ -26,39 +26,40 @@ use crate::view::volume::name;
 pub struct Arguments {
     #[command(flatten)]
     volume: Choice,
-    /// The file, compressed if it ends in .gz; - is standard output.
+    /// Output file, compressed if it ends in .gz; - is standard output.
     file: PathBuf,
     #[command(flatten)]
     freeze: Freeze,
 }
 
-/// The flags for a backup that stops no service.
+/// Flags for a backup that does not stop services.
 #[derive(Debug, Args)]
 pub struct Freeze {
-    /// Stop no service: copy while they run, and freeze them for the last changes.
+    /// Copy while services run, and freeze them only for the final sync.
     ///
-    /// The backup has what a power cut would leave. Its node needs room for one more copy.
+    /// The backup is crash-consistent. The node needs disk space for one more copy.
     #[arg(long)]
     freeze: bool,
-    /// The backup fails if its freeze would last longer; at most 50s.
+    /// Fail if the freeze would last longer than this; at most 50s.
     #[arg(long, value_name = "DURATION", default_value = "10s", requires = "freeze", value_parser = parse_limit)]
     freeze_limit: Duration,
 }
 
 impl Freeze {
-    /// `None` for a backup that stops the services.
+    /// Returns the freeze limit, or `None` for a backup that stops the services.
     pub fn limit(&self) -> Option<Duration> {
         self.freeze.then_some(self.freeze_limit)
     }
 }
 
-/// A schedule must not be stored with a limit that each of its runs would be refused for.
+/// Parses a freeze limit. The range is checked here, so that a schedule is not stored with a limit that every run would
+/// reject.
 pub fn parse_limit(text: &str) -> Result<Duration, String> {
     let limit = parse_duration(text)?;
     if !(Duration::from_millis(1)..=LONGEST_FREEZE).contains(&limit) {
         return Err(format!("it must be from 1ms to {}s", LONGEST_FREEZE.as_secs()));
     }
-    // The daemon counts in milliseconds.
+    // The daemon has millisecond precision.
     Ok(Duration::new(limit.as_secs(), limit.subsec_millis() * 1_000_000))
 }
 
@@ -99,7 +100,7 @@ pub async fn back_up(
     receive_files(transfer, vec![(partial, file)]).await
 }
 
-/// Backs up listed volumes of one node as of one moment, each to its file.
+/// Backs up several listed volumes of one node at the same point in time, each to its own file.
 pub async fn back_up_frozen(
     client: &Client,
     volumes: &[&Volume],
@@ -112,7 +113,7 @@ pub async fn back_up_frozen(
     receive_files(Transfer::of_frozen(client, volumes, limit, invocation).await?, partials).await
 }
 
-/// A temporary file beside `file`. It is made first, so that a wrong path stops no service.
+/// Creates a temporary file next to `file`. This happens first, so that an invalid path does not stop any service.
 fn begin_file(file: &Path) -> Result<AtomicFile, UserError> {
     crate::transfer::check_replaceable(file)
         .and_then(|()| AtomicFile::unique_in(&file.with_file_name(""), ".jaco-backup"))
@@ -120,7 +121,7 @@ fn begin_file(file: &Path) -> Result<AtomicFile, UserError> {
         .map_err(local)
 }
 
-/// No file appears before all archives are whole.
+/// Receives the archives. No file is renamed into place until all archives are complete.
 async fn receive_files(mut transfer: Transfer, files: Vec<(AtomicFile, &Path)>) -> Result<(), UserError> {
     for (partial, file) in &files {
         let output = partial.as_file().try_clone().map_err(at_path(file)).map_err(local)?;

@@ -1,4 +1,4 @@
-//! Finds the copy of a volume that a command means. Pure.
+//! Finds the volume copy that a command refers to, without side effects.
 
 use clap::Args;
 use jaco_proto::v1::{ListVolumesResponse, Volume};
@@ -6,17 +6,18 @@ use jaco_types::{DeploymentName, ErrorCode, UserError, VolumeName, VolumeSpec};
 
 use crate::view::volume::name;
 
-/// A volume on one node.
+/// Selects a volume copy by name and node.
 #[derive(Debug, Args)]
 pub struct Choice {
-    /// As `jaco volume list` names it: shop/db, shop/./data, or shop/cache-0:/data. `use` and `start-empty` also take a path of a node.
+    /// Name from `jaco volume list`: shop/db, shop/./data or shop/cache-0:/data. `use` and `start-empty` also accept a
+    /// host path.
     volume: String,
-    /// Its node, if several have it.
+    /// Node that holds the copy, if there are several copies.
     #[arg(long, value_name = "NODE")]
     pub(super) node: Option<String>,
 }
 
-/// A new copy in place of a missing one.
+/// A new copy that replaces a missing one.
 pub(super) struct Successor<'a> {
     pub(super) missing: &'a Volume,
     /// The node of the new copy.
@@ -24,7 +25,7 @@ pub(super) struct Successor<'a> {
 }
 
 fn is_on(volume: &Volume, node: Option<&str>) -> bool {
-    // A daemon before 0.0.4 sends only the displayed name.
+    // A daemon older than 0.0.4 sends only the display name.
     let hostname =
         if volume.hostname.is_empty() { volume.host.trim_end_matches(" (removed)") } else { &volume.hostname };
     node.is_none_or(|node| node.eq_ignore_ascii_case(hostname))
@@ -35,7 +36,7 @@ fn hosts(copies: &[&Volume]) -> String {
 }
 
 impl Choice {
-    /// Its copies on any node.
+    /// Returns the volume's copies on all nodes.
     fn copies<'a>(&self, all: impl Iterator<Item = &'a Volume> + Clone) -> Vec<&'a Volume> {
         let given = &self.volume;
         let wanted = if all.clone().any(|volume| name(volume) == *given) {
@@ -57,12 +58,13 @@ impl Choice {
         UserError::new(ErrorCode::VolumeNotFound, text)
     }
 
-    /// The only copy that the name and the node can mean.
+    /// Returns the single copy that matches the name and the node.
     pub(super) fn find<'a>(&self, all: &'a [Volume]) -> Result<&'a Volume, UserError> {
         self.only(&self.candidates(all))
     }
 
-    /// The same, but the only copy in use wins over those that a move has left behind, and an older copy needs `--node`.
+    /// Like [`Self::find`], but prefers the copy in use over copies that a move left behind. An outdated copy requires
+    /// `--node`.
     pub(super) fn find_preferring_used<'a>(&self, all: &'a [Volume]) -> Result<&'a Volume, UserError> {
         let mut found = self.candidates(all);
         if found.iter().any(|volume| !volume.services.is_empty()) {
@@ -77,7 +79,7 @@ impl Choice {
         Ok(only)
     }
 
-    /// The same among the diverged, older and unused copies.
+    /// Like [`Self::find`], but searches only the diverged, outdated and unused copies.
     pub(super) fn find_superseded<'a>(&self, all: &'a ListVolumesResponse) -> Result<&'a Volume, UserError> {
         let is_named = |host: &&String| self.node.as_ref().is_some_and(|node| node.eq_ignore_ascii_case(host));
         if let Some(host) = all.unanswered.keys().find(is_named) {
@@ -120,7 +122,7 @@ impl Choice {
         }
     }
 
-    /// The error for a command that needs a copy, if one that it may mean is missing.
+    /// Returns the error for a command that needs an existing copy, if a matching copy is missing.
     pub(super) fn as_missing(&self, all: &ListVolumesResponse) -> Option<UserError> {
         let copy = self.copies(all.missing.iter()).into_iter().find(|copy| is_on(copy, self.node.as_deref()))?;
         let text = format!(
@@ -132,7 +134,7 @@ impl Choice {
         Some(UserError::new(ErrorCode::VolumeNotFound, text))
     }
 
-    /// One of its copies, also a missing one.
+    /// Returns any copy of the volume, even a missing one.
     pub(super) fn any_copy<'a>(&self, all: &'a ListVolumesResponse) -> Result<&'a Volume, UserError> {
         self.copies(all.missing.iter().chain(&all.volumes).chain(&all.paths))
             .first()
@@ -140,7 +142,7 @@ impl Choice {
             .ok_or_else(|| self.not_found())
     }
 
-    /// The copy that `volume use` takes. Any node may have a path of the host.
+    /// Returns the copy that `volume use` selects. A host path can exist on any node.
     pub(super) fn copy_to_use(&self, all: &ListVolumesResponse) -> Result<Volume, UserError> {
         if let Some(known) = self.copies(all.paths.iter()).pop() {
             let text = format!("name the node that has the data in {} with --node", self.volume);
@@ -151,7 +153,7 @@ impl Choice {
             Ok(only) => return Ok(only.clone()),
             Err(error) => error,
         };
-        // The copies of an anonymous volume may share a node. The one in use cannot be meant then.
+        // Copies of an anonymous volume can share a node. In that case, the user cannot mean the one in use.
         let unused = Vec::from_iter(all.volumes.iter().filter(|copy| copy.services.is_empty()).cloned());
         if self.node.is_some()
             && let Ok(only) = self.find(&unused)
@@ -161,7 +163,8 @@ impl Choice {
         Err(error)
     }
 
-    /// The volume on the named node that a first apply would mount, if the cluster knows none of that name.
+    /// Returns the volume that a first apply would mount on the given node, if the cluster has no volume with that
+    /// name.
     pub(super) fn of_coming_deployment(&self, all: &ListVolumesResponse) -> Option<Volume> {
         let (deployment, key) = self.volume.split_once('/')?;
         let deployment = DeploymentName::new(deployment).ok()?;
@@ -179,7 +182,7 @@ impl Choice {
         })
     }
 
-    /// The volume on the named node, if a service mounts it and no node has made it yet.
+    /// Returns the volume on the given node, if a service mounts it and no node has created it yet.
     pub(super) fn still_to_make(&self, all: &ListVolumesResponse) -> Result<Option<Volume>, UserError> {
         let Some(volume) = self.copies(all.not_made.iter()).pop() else { return Ok(None) };
         let text = format!("no node has {} yet; name the one that is to make it with --node", self.volume);
@@ -187,7 +190,8 @@ impl Choice {
         Ok(Some(Volume { host, ..volume.clone() }))
     }
 
-    /// What a restore makes in place of a missing copy. `None` when the restore is of a copy that is there.
+    /// Returns the copy that a restore creates to replace a missing one, or `None` if the restore targets an existing
+    /// copy.
     pub(super) fn missing_one<'a>(
         &'a self,
         all: &'a ListVolumesResponse,
@@ -195,7 +199,7 @@ impl Choice {
     ) -> Result<Option<Successor<'a>>, UserError> {
         let node = self.node.as_deref();
         let usage = |text: String| Err(UserError::new(ErrorCode::Usage, text));
-        // Copies that different deployments have made go by different names.
+        // Copies created by different deployments have different names.
         let named = self.copies(all.missing.iter().chain(&all.volumes));
         let is_meant = |volume: &&Volume| named.iter().any(|copy| copy.engine_name == volume.engine_name);
         let [mut missing, present] =
@@ -208,7 +212,7 @@ impl Choice {
         if instead_of.is_some() {
             missing.retain(|volume| is_on(volume, instead_of));
         } else if missing.iter().any(|volume| is_on(volume, node)) {
-            // A node that misses its own copy gets that one back.
+            // If the node's own copy is missing, restore that one.
             missing.retain(|volume| is_on(volume, node));
         }
         match (&missing[..], node) {

@@ -1,4 +1,4 @@
-//! Says what a command on a volume will lose, and how to keep it. Pure.
+//! Builds the warnings about which data a volume command discards and how to keep it, without side effects.
 
 use jaco_proto::v1::{ListVolumesResponse, Volume};
 

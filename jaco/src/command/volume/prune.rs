@@ -1,4 +1,5 @@
-//! `volume prune`: deletes the anonymous volumes that no replica has, and the content that restores have replaced.
+//! Implements `volume prune`, which deletes anonymous volumes that belong to no replica, and content that restores
+//! replaced.
 
 use clap::Args;
 use jaco_client::Client;
@@ -13,20 +14,21 @@ use crate::view::volume::{name, pruned};
 /// Arguments of `volume prune`.
 #[derive(Debug, Args)]
 pub struct Arguments {
-    /// Only the data of this deployment, also of a deleted one.
+    /// Only prune the data of this deployment, even if it was deleted.
     deployment: Option<String>,
-    /// Only say what would be deleted.
+    /// Only show what would be deleted.
     #[arg(long)]
     dry_run: bool,
 }
 
-/// Named volumes, files and diverged copies are never among them. Nor is a copy that may have to stand in for one that a replica misses.
+/// Returns the volumes to prune. Named volumes, files and diverged copies are never pruned, and neither is a copy that
+/// may be needed to replace a replica's missing one.
 fn prunable<'a>(listed: &'a ListVolumesResponse, deployment: Option<&str>) -> Vec<&'a Volume> {
     let is_missed = |volume: &Volume| {
         let mut missed = listed.missing.iter().filter(|missing| !missing.services.is_empty());
         missed.any(|missing| (&missing.deployment, &missing.source) == (&volume.deployment, &volume.source))
     };
-    // The valid copy may be on a node that does not answer, and that has lost it.
+    // The valid copy may be on an unresponsive node, which may have lost it.
     let is_unconfirmed = |volume: &Volume| {
         let is_valid_copy = |other: &Volume| {
             !other.is_older && (&other.deployment, &other.source) == (&volume.deployment, &volume.source)
@@ -60,7 +62,7 @@ pub(super) async fn run(
     for volume in volumes {
         match remove(client, volume, invocation).await {
             Ok(()) => removed.push(volume),
-            // Its node has deleted it since the list: it was empty, or had had its 7 days.
+            // The node deleted it after the listing, because it was empty or its 7-day retention expired.
             Err(error) if error.code == ErrorCode::VolumeNotFound => {}
             Err(error) => errors.push(error.with("volume", name(volume))),
         }

@@ -1,4 +1,5 @@
-//! `volume restore`: replaces the content of a volume, makes one that is missing, or brings back what an earlier restore has replaced.
+//! Implements `volume restore`, which replaces a volume's content, creates a missing volume, or undoes an earlier
+//! restore.
 
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
@@ -23,16 +24,16 @@ use crate::volume_archive;
 pub struct Arguments {
     #[command(flatten)]
     volume: Choice,
-    /// The file, plain or gzipped; - is standard input.
+    /// Tar file, optionally gzipped; - is standard input.
     #[arg(required_unless_present = "undo")]
     file: Option<PathBuf>,
-    /// Bring back the content that the last restore has replaced.
+    /// Undo the last restore by bringing back the content that it replaced.
     #[arg(long, conflicts_with_all = ["file", "instead_of"])]
     undo: bool,
-    /// Do not keep the present content for 7 days.
+    /// Discard the current content instead of keeping it for 7 days.
     #[arg(long)]
     discard: bool,
-    /// The node whose missing copy it replaces, if several are missing.
+    /// Node whose missing copy to replace, if several are missing.
     #[arg(long, value_name = "NODE")]
     instead_of: Option<String>,
 }
@@ -73,7 +74,7 @@ fn open(file: &Path) -> Result<Archive, UserError> {
     volume_archive::open(file).map_err(at_path(file)).map_err(local)
 }
 
-/// One run of the command.
+/// The state of one `volume restore` invocation.
 struct Restore<'a> {
     arguments: &'a Arguments,
     client: &'a Client,
@@ -83,7 +84,7 @@ struct Restore<'a> {
 }
 
 impl Restore<'_> {
-    /// Restores the content that the last restore has replaced.
+    /// Restores the content that the last restore replaced.
     async fn undo(&self) -> Result<(), Failure> {
         let volume = find_for(&self.arguments.volume, self.listed, self.command(), self.invocation)?;
         let replaced = last_replaced(self.listed, volume)?;
@@ -95,13 +96,13 @@ impl Restore<'_> {
         done(text, &name(volume), &volume.host, self.invocation)
     }
 
-    /// Makes a volume that no node has had yet.
+    /// Creates a volume that does not exist on any node yet.
     async fn make(&self, volume: &Volume, archive: Archive) -> Result<(), UserError> {
         self.send(volume, archive).await?;
         make_valid(self.client, volume, self.invocation).await
     }
 
-    /// Overwrites a copy that is there.
+    /// Overwrites an existing copy.
     async fn replace_content(&self, archive: Archive) -> Result<(), Failure> {
         let volume = find_for(&self.arguments.volume, self.listed, self.command(), self.invocation)?;
         self.send(volume, archive).await?;
@@ -122,7 +123,8 @@ impl Restore<'_> {
         archive: Archive,
     ) -> Result<(), Failure> {
         self.send(&Volume { host: host.to_owned(), ..missing.clone() }, archive).await?;
-        // A copy that was gone from a node of the cluster is back now. Any other needs its successor named.
+        // A copy that was missing from a cluster node exists again now. In any other case, its replacement must be
+        // selected explicitly.
         let now = self.client.volume_list(ListRequest {}, self.invocation.deadline(NORMAL)).await?;
         if now.missing.iter().any(|still| still.engine_name == missing.engine_name && still.host == missing.host) {
             let request = ChooseCopyRequest {
@@ -151,8 +153,8 @@ async fn exists(client: &Client, deployment: &str, invocation: &Invocation<'_>) 
     Ok(all.deployments.iter().any(|found| found.name == deployment))
 }
 
-/// Chooses a volume that a restore has made. Only that draws the services which only read it, and a replica that was placed elsewhere
-/// and has not started yet.
+/// Marks a newly created volume as the valid copy. Only this moves the services that just read it, and a replica that
+/// was scheduled elsewhere but has not started yet, to its node.
 async fn make_valid(client: &Client, volume: &Volume, invocation: &Invocation<'_>) -> Result<(), UserError> {
     let engine_name = volume.engine_name.clone();
     let take = volume.host.clone();
@@ -169,14 +171,14 @@ async fn make_valid(client: &Client, volume: &Volume, invocation: &Invocation<'_
         }
         Err(refusal) => refusal,
     };
-    // The scheduler may have given it to a replica first.
+    // The scheduler may have assigned it to a replica first.
     let now = client.volume_list(ListRequest {}, invocation.deadline(NORMAL)).await?;
     let is_made =
         |copy: &&Volume| copy.engine_name == volume.engine_name && copy.host.eq_ignore_ascii_case(&volume.host);
     if now.volumes.iter().find(is_made).is_some_and(|copy| !copy.services.is_empty()) { Ok(()) } else { Err(refusal) }
 }
 
-/// The content that the last restore of a copy has replaced.
+/// Returns the content that the last restore of a copy replaced.
 fn last_replaced<'a>(listed: &'a ListVolumesResponse, volume: &Volume) -> Result<&'a Volume, UserError> {
     let of_volume =
         |old: &&Volume| (&old.deployment, &old.source, &old.host) == (&volume.deployment, &volume.source, &volume.host);
