@@ -1,4 +1,4 @@
-//! Turns the end of a command into text on standard error and an exit code.
+//! Turns a command's result into a message on standard error and an exit code.
 
 use std::io;
 use std::process::ExitCode;
@@ -9,16 +9,16 @@ use jaco_types::UserError;
 use crate::terminal::{write_stderr, write_stderr_verbatim};
 use crate::text::one_line;
 
-/// How a command ends when it does not simply succeed.
+/// The ways in which a command can end other than with success.
 #[derive(Debug)]
 pub enum Failure {
-    /// Errors to report; the first decides the exit code. Never empty.
+    /// Errors to report. The first one determines the exit code. Never empty.
     Errors(Vec<UserError>),
-    /// The result was printed already; only the exit code is left.
+    /// The result was already printed, so just exit with this code.
     Code(u8),
-    /// The reader of standard output has closed the pipe: nothing to report.
+    /// The reader closed standard output, so there is nothing to report.
     BrokenPipe,
-    /// SIGINT.
+    /// The command received SIGINT.
     Interrupted,
 }
 
@@ -28,7 +28,7 @@ impl From<UserError> for Failure {
     }
 }
 
-/// Only for errors of writing to standard output; all other errors have their own codes.
+/// Only for errors from writing to standard output. All other errors have their own codes.
 impl From<io::Error> for Failure {
     fn from(error: io::Error) -> Self {
         if error.kind() == io::ErrorKind::BrokenPipe {
@@ -44,14 +44,14 @@ pub const INTERRUPTED: u8 = 130;
 /// How errors are reported.
 #[derive(Debug, Clone, Copy)]
 pub struct Reporting {
-    /// As one JSON object.
+    /// Whether to print errors as one JSON object.
     pub json: bool,
-    /// `JACO_EXIT_COMPAT=1`: every failure but an interruption exits with 1.
+    /// Whether `JACO_EXIT_COMPAT=1` is set, so that every failure except an interrupt exits with code 1.
     pub compat: bool,
 }
 
 impl Reporting {
-    /// Prints the errors and returns the exit code of the process.
+    /// Prints the errors and returns the process exit code.
     pub fn exit(self, result: &Result<(), Failure>) -> ExitCode {
         let code = self.exit_code(result);
         if let Err(Failure::Errors(errors)) = result {
@@ -74,7 +74,8 @@ impl Reporting {
         if self.compat && code != 0 { 1 } else { code }
     }
 
-    /// One line per error; in JSON one object, whose details count the errors when there are several.
+    /// Renders one line per error. JSON output is a single object, whose details include the count if there are several
+    /// errors.
     fn render(self, errors: &[UserError]) -> String {
         if !self.json {
             let line = |error: &UserError| format!("Error: {}: {}", error.code, one_line(&error.message));

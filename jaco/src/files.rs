@@ -1,4 +1,4 @@
-//! Finds, reads and checks the user's files: `jaco.yaml` and compose files.
+//! Finds, reads and validates the project files: `jaco.yaml` and compose files.
 
 pub mod builds;
 pub mod deployed;

@@ -1,7 +1,7 @@
-//! Gives a watch the whole terminal, and restores it afterwards.
+//! Takes over the whole terminal for a watch, and restores it afterward.
 //!
-//! The watch gets its own screen, and keys without Enter. However the program ends, the
-//! terminal gets back its former screen and settings.
+//! The watch uses the alternate screen and receives keys without waiting for Enter. The terminal's screen and settings
+//! are restored however the process exits.
 
 use std::ffi::OsString;
 use std::fs::File;
@@ -19,16 +19,17 @@ use tokio::net::unix::pipe::Receiver;
 
 use crate::pager::{Key, keys};
 
-/// Switches to the alternate screen, hides the cursor, and turns off the wrapping of long lines.
+/// Switches to the alternate screen, hides the cursor, and disables line wrapping.
 const TAKE: &str = "\x1b[?1049h\x1b[?25l\x1b[?7l";
 /// Undoes `TAKE`.
 const GIVE_BACK: &str = "\x1b[?7h\x1b[?25h\x1b[?1049l";
 
-/// The terminal while a watch has it. Dropping this restores it.
+/// The terminal in full-screen mode. Dropping this restores it.
 pub struct FullScreen {
-    /// The source of the keys, and the terminal's former settings. `None` when standard input is no terminal.
+    /// The key input and the terminal's original settings, or `None` if standard input is not a terminal.
     keyboard: Option<(Receiver, Termios)>,
-    /// Cleared when the terminal is restored. Restoring it twice would move the cursor into text that was written since.
+    /// Cleared when the terminal is restored. Restoring it twice would move the cursor into text that was written in
+    /// the meantime.
     is_taken: Arc<AtomicBool>,
 }
 
@@ -42,7 +43,8 @@ impl FullScreen {
         let taken = FullScreen { keyboard, is_taken: Arc::new(AtomicBool::new(true)) };
         let before = taken.before().cloned();
         let is_taken = Arc::clone(&taken.is_taken);
-        // A panic must restore the terminal first: its message would vanish with the alternate screen.
+        // Restore the terminal before a panic prints its message, which would otherwise vanish with the alternate
+        // screen.
         let report = panic::take_hook();
         panic::set_hook(Box::new(move |info| {
             give_back(before.as_ref(), &is_taken);
@@ -59,14 +61,14 @@ impl FullScreen {
         self.keyboard.as_ref().map(|(_, before)| before)
     }
 
-    /// Writes a whole frame.
+    /// Writes a complete frame.
     pub fn draw(&self, frame: &str) -> io::Result<()> {
         let mut out = io::stdout().lock();
         out.write_all(frame.as_bytes())?;
         out.flush()
     }
 
-    /// The next keys; waits for ever when there is no keyboard. Error: the terminal was closed.
+    /// Waits for the next keys, forever if there is no keyboard. Fails if the terminal was closed.
     pub async fn keys(&self) -> io::Result<Vec<Key>> {
         let Some((input, _)) = &self.keyboard else { return std::future::pending().await };
         loop {
@@ -88,8 +90,8 @@ impl Drop for FullScreen {
     }
 }
 
-/// Opens the terminal of standard input a second time, for reads that do not block. The open one is shared with the
-/// shell, whose reads must block. After a change of user, such as with `su`, only `/dev/tty` can be opened.
+/// Reopens the standard input terminal for non-blocking reads. The existing descriptor is shared with the shell, whose
+/// reads must block. After switching users, for example with `su`, only `/dev/tty` can be opened.
 fn open_keyboard() -> io::Result<File> {
     let open = |path: &Path| {
         let flags = OFlags::NONBLOCK | OFlags::NOCTTY;
@@ -99,8 +101,8 @@ fn open_keyboard() -> io::Result<File> {
     name.map_err(io::Error::from).and_then(|name| open(Path::new(&name))).or_else(|_| open(Path::new("/dev/tty")))
 }
 
-/// Settings with which each key arrives at once and is not shown. Ctrl-C still interrupts the program. Ctrl-Z is turned
-/// off, as it would leave the terminal in this state.
+/// Returns settings that deliver each key immediately, without echo. Ctrl-C still interrupts the process. Ctrl-Z is
+/// disabled, because it would leave the terminal in this state.
 fn key_by_key(mut settings: Termios) -> Termios {
     settings.local_modes.remove(LocalModes::ICANON | LocalModes::ECHO);
     for (code, value) in [(SpecialCodeIndex::VMIN, 1), (SpecialCodeIndex::VTIME, 0), (SpecialCodeIndex::VSUSP, 0)] {
@@ -109,8 +111,8 @@ fn key_by_key(mut settings: Termios) -> Termios {
     settings
 }
 
-/// Restores the terminal. Errors are ignored, as they mean that the terminal was closed. A thread that panics may hold
-/// the lock of standard output, so this writes without the lock.
+/// Restores the terminal. Errors are ignored, because they mean that the terminal was closed. It writes without locking
+/// standard output, because a panicking thread may hold the lock.
 fn give_back(before: Option<&Termios>, is_taken: &AtomicBool) {
     if !is_taken.swap(false, Ordering::Relaxed) {
         return;

@@ -1,4 +1,4 @@
-//! Gives every command its connection, deadline and printer, as flags and environment define them.
+//! Provides each command with its connection, deadline and printer, based on the flags and the environment.
 
 use std::cell::Cell;
 use std::io;
@@ -24,24 +24,24 @@ use crate::terminal::{OtherLines, write_stderr, write_stderr_verbatim};
 use crate::text::{duration, timestamp_seconds};
 use crate::{terminal, transport};
 
-/// Each command warns about a client certificate that ends within this time.
+/// Every command warns about a client certificate that expires within this period.
 const WARNED_BEFORE: Duration = Duration::from_secs(30 * 24 * 3600);
 
-/// One run of the program.
+/// The context of one `jaco` invocation.
 pub struct Invocation<'a> {
     global: &'a Global,
     environment: Environment<'a>,
-    /// The token of this command line.
+    /// The token from the command line.
     token: Option<Secret>,
-    /// Whether the daemon's last answer may be out of date.
+    /// Whether the daemon's last response may be stale.
     staleness: Staleness,
     ignores_signals: Cell<bool>,
     other_lines: OtherLines,
 }
 
 impl<'a> Invocation<'a> {
-    /// Starts the log and reads the token. With `--token-file -` this blocks until a token arrives on standard input. So it
-    /// must be called before the runtime handles SIGINT: otherwise Ctrl-C would not work meanwhile.
+    /// Initializes logging and reads the token. With `--token-file -`, this blocks until a token arrives on standard
+    /// input. Call it before the runtime installs its SIGINT handler, or Ctrl-C would not work during that wait.
     pub fn new(global: &'a Global, environment: Environment<'a>) -> Result<Self, Failure> {
         let other_lines = OtherLines::default();
         start_log(log_level(global, environment)?, other_lines.clone());
@@ -56,33 +56,34 @@ impl<'a> Invocation<'a> {
         })
     }
 
-    /// Lets the command go on to its end after Ctrl-C, SIGTERM or a lost terminal.
+    /// Lets the command run to completion despite Ctrl-C, SIGTERM or a terminal hangup.
     pub fn ignore_signals(&self) {
         self.ignores_signals.set(true);
         for kind in [SignalKind::hangup(), SignalKind::terminate(), SignalKind::quit()] {
-            // The handler stays for the life of the process.
+            // The handler stays installed for the life of the process.
             signal(kind).ok();
         }
     }
 
-    /// Completes at a Ctrl-C that must end the command.
+    /// Completes when a Ctrl-C should abort the command.
     pub async fn interrupted(&self) {
         while tokio::signal::ctrl_c().await.is_ok() && self.ignores_signals.get() {
             self.note("This step must not be interrupted; it ends by itself.");
         }
     }
 
-    /// A deadline: `--timeout`, else the command's own.
+    /// Returns a deadline from `--timeout`, or else from the command's default.
     pub fn deadline(&self, default: Duration) -> Deadline {
         Deadline::after(self.global.timeout.unwrap_or(default))
     }
 
-    /// The deadline of `--timeout`. Without that flag there is none.
+    /// Returns a deadline from `--timeout`, or no deadline if the flag is not set.
     pub fn deadline_if_given(&self) -> Deadline {
         self.global.timeout.map_or_else(Deadline::none, Deadline::after)
     }
 
-    /// Connects to the daemon that flags, environment and clusters file select. Fails when it takes longer than `--timeout`.
+    /// Connects to the daemon selected by the flags, the environment and the clusters file. Fails if connecting takes
+    /// longer than `--timeout`.
     pub async fn connect(&self) -> Result<Client, Failure> {
         let choice = transport::choice(self.global, self.token.as_ref(), self.environment)?;
         self.warn_of_end(&choice);
@@ -96,13 +97,14 @@ impl<'a> Invocation<'a> {
         Ok(connected?.with_staleness(self.staleness.clone()))
     }
 
-    /// Whether commands go to the control socket of this machine's own daemon.
+    /// Returns whether commands go to the local daemon's control socket.
     pub fn is_local(&self) -> bool {
         let choice = transport::choice(self.global, self.token.as_ref(), self.environment);
         choice.is_ok_and(|choice| choice.remote.is_none())
     }
 
-    /// Warns when the client certificate has ended or will end soon: servers refuse the connection without a reason then.
+    /// Warns if the client certificate has expired or expires soon, because servers reject an expired one without
+    /// giving a reason.
     fn warn_of_end(&self, choice: &Choice) {
         let file = choice.remote.as_ref().and_then(|remote| remote.certificate.as_ref()).map(|(file, _)| file);
         let text = file.and_then(|file| std::fs::read_to_string(file).ok());
@@ -122,14 +124,14 @@ impl<'a> Invocation<'a> {
     }
 
     /// Connects to the control socket, for commands that work only on the node itself. Remote settings in the
-    /// environment are ignored: they are meant for other commands.
+    /// environment are ignored, because they are meant for other commands.
     pub async fn connect_locally(&self) -> Result<Client, UserError> {
         self.refuse_remote_flags()?;
         let socket = self.global.socket.clone().or_else(|| (self.environment)("JACO_SOCKET").map(Into::into));
         Client::connect(Endpoint::choose(&Choice { socket, remote: None })?).await
     }
 
-    /// Refuses `--server` and `--context`, for commands that work only on the node itself.
+    /// Rejects `--server` and `--context`, for commands that work only on the node itself.
     pub fn refuse_remote_flags(&self) -> Result<(), UserError> {
         let flags = [("--server", self.global.server.is_some()), ("--context", self.global.context.is_some())];
         if let Some((flag, _)) = flags.into_iter().find(|(_, given)| *given) {
@@ -139,7 +141,7 @@ impl<'a> Invocation<'a> {
         Ok(())
     }
 
-    /// The join token from the command line, or else from `JACO_JOIN_TOKEN`.
+    /// Returns the join token from the command line, or else from `JACO_JOIN_TOKEN`.
     pub fn join_token(&self) -> Result<String, Failure> {
         let given = self.token.as_ref().map(|token| token.reveal().to_owned());
         given.or_else(|| (self.environment)("JACO_JOIN_TOKEN")).ok_or_else(|| {
@@ -149,23 +151,23 @@ impl<'a> Invocation<'a> {
         })
     }
 
-    /// The value of `--server-name`, or an empty text. For `node join`, which ignores
-    /// `JACO_SERVER_NAME`: that is meant for remote commands.
+    /// Returns the value of `--server-name`, or an empty string. This is for `node join`, which ignores
+    /// `JACO_SERVER_NAME` because that is meant for remote commands.
     pub fn server_name(&self) -> String {
         self.global.server_name.clone().unwrap_or_default()
     }
 
-    /// The variables of this process.
+    /// Returns the environment variable lookup for this process.
     pub fn environment(&self) -> Environment<'a> {
         self.environment
     }
 
-    /// Where the clusters file is.
+    /// Returns the path of the clusters file.
     pub fn clusters_file(&self) -> Result<PathBuf, Failure> {
         Ok(transport::clusters_file(self.environment)?)
     }
 
-    /// Replaces a removed node by all others in the context in use, which may have had only the removed one.
+    /// Replaces a removed node with all other nodes in the active context, which may have listed only the removed one.
     pub fn replace_node_in_context(&self, removed: &str, others: Vec<String>) -> Result<(), Failure> {
         let Some(mut used) = transport::context_in_use(self.global, self.environment)? else { return Ok(()) };
         if let Some(context) = used.clusters.find_mut(&used.name) {
@@ -175,8 +177,8 @@ impl<'a> Invocation<'a> {
         Ok(())
     }
 
-    /// Adds the nodes that have joined to the context in use, so that it works while its first server is down. A file that cannot be
-    /// written stays as it is: the command has only read.
+    /// Adds newly joined nodes to the active context, so that it keeps working when its first server is down. Write
+    /// errors are ignored, because the command itself is read-only.
     pub fn add_nodes_to_context(&self, nodes: &[jaco_proto::v1::NodeInfo]) {
         let Ok(Some(mut used)) = transport::context_in_use(self.global, self.environment) else { return };
         let addresses = Vec::from_iter(nodes.iter().map(|node| node.grpc_address.as_str()));
@@ -185,18 +187,19 @@ impl<'a> Invocation<'a> {
         }
     }
 
-    /// The printer of this command's results.
+    /// Returns the printer for this command's results.
     pub fn printer(&self) -> StdoutPrinter {
         Printer::new(io::stdout(), self.global.output, self.global.quiet, terminal::stdout_screen())
             .with_staleness(self.staleness.clone())
     }
 
-    /// How long the node that answers has been without a majority, according to its last answer. `None` while it has one.
+    /// Returns how long the connected node has been without a quorum, according to its last response, or `None` if it
+    /// has one.
     pub fn stale_for(&self) -> Option<Duration> {
         self.staleness.get()
     }
 
-    /// Path of the daemon's configuration, when the environment names one.
+    /// Returns the path of the daemon configuration, if the environment sets one.
     pub fn daemon_config(&self) -> Option<PathBuf> {
         (self.environment)("JACO_CONFIG").map(PathBuf::from)
     }
@@ -210,17 +213,17 @@ impl<'a> Invocation<'a> {
         self.global.quiet
     }
 
-    /// Whether remarks go to standard error as text; with `-o json` they are part of the result.
+    /// Whether notes and warnings go to standard error as text. With `-o json`, they are part of the result.
     pub fn speaks_text(&self) -> bool {
         self.global.output != Format::Json
     }
 
-    /// The mark by which warnings, notes and the log keep progress from erasing their lines.
+    /// Returns the flag that warnings, notes and logs set to prevent the progress display from erasing their lines.
     pub fn other_lines(&self) -> &OtherLines {
         &self.other_lines
     }
 
-    /// A warning on standard error; with `-o json` one object.
+    /// Prints a warning to standard error, as a JSON object with `-o json`.
     pub fn warn(&self, text: &str) {
         self.other_lines.mark();
         if self.speaks_text() {
@@ -235,12 +238,13 @@ impl<'a> Invocation<'a> {
         self.global.verbose
     }
 
-    /// Whether notes and progress are shown: not with `--quiet`, and not in JSON, where standard error carries objects only.
+    /// Whether notes and progress are shown. They are hidden with `--quiet`, and with JSON output, where standard error
+    /// carries only objects.
     pub fn shows_notes(&self) -> bool {
         self.speaks_text() && !self.global.quiet
     }
 
-    /// A line on standard error for people, if notes are shown.
+    /// Prints a human-readable note to standard error, if notes are shown.
     pub fn note(&self, text: &str) {
         if self.shows_notes() {
             self.other_lines.mark();
@@ -249,7 +253,7 @@ impl<'a> Invocation<'a> {
     }
 }
 
-/// The log level: from `--log-level`, else from `-v`, else from `JACO_LOG`, else `warn`.
+/// Returns the log level from `--log-level`, `-v` or `JACO_LOG`, in that order of precedence. The default is `warn`.
 fn log_level(global: &Global, environment: Environment<'_>) -> Result<Level, UserError> {
     let (source, word) = match (&global.log_level, global.verbose) {
         (Some(level), _) => ("--log-level", level.clone()),
@@ -264,7 +268,7 @@ fn log_level(global: &Global, environment: Environment<'_>) -> Result<Level, Use
     })
 }
 
-/// A log level by its word.
+/// Parses a log level name.
 pub fn parse_level(word: &str) -> Option<Level> {
     match word {
         "debug" => Some(Level::DEBUG),
@@ -275,8 +279,8 @@ pub fn parse_level(word: &str) -> Option<Level> {
     }
 }
 
-/// Starts the log on standard error. Libraries write at most warnings, whatever the level:
-/// their other messages do not help users.
+/// Initializes logging to standard error. Libraries log only warnings and errors at any level, because their other
+/// messages do not help users.
 fn start_log(level: Level, other_lines: OtherLines) {
     let ours = ["jaco", "jaco_client", "jaco_manifest", "jaco_identity"].map(|target| (target, level));
     let wanted = Targets::new().with_default(level.min(Level::WARN)).with_targets(ours);
@@ -285,7 +289,7 @@ fn start_log(level: Level, other_lines: OtherLines) {
         io::stderr()
     };
     let lines = tracing_subscriber::fmt::layer().with_writer(writer).with_ansi(false);
-    // Fails only when a log was started already, and then that one is used.
+    // This fails only if logging is already initialized, in which case the existing logger is used.
     tracing_subscriber::registry().with(lines.with_filter(wanted)).try_init().ok();
 }
 

@@ -1,10 +1,10 @@
-//! Keeps apart what only Linux has, so that the client can be built for other systems.
+//! Isolates Linux-specific code, so that the client can be built for other systems.
 
 use std::path::Path;
 
 use jaco_types::{ErrorCode, UserError};
 
-/// Refuses a command that works on the files, units or daemon of a node.
+/// On other systems, rejects a command that operates on a node's files, units or daemon.
 pub fn require(command: &str) -> Result<(), UserError> {
     if cfg!(target_os = "linux") {
         return Ok(());

@@ -1,4 +1,4 @@
-//! Shows a changing state on a terminal: redraws it in place, and reacts to keys.
+//! Shows a changing state on a terminal, redrawing it in place and handling keys.
 
 use std::time::Duration;
 
@@ -13,14 +13,14 @@ use crate::pager::{After, Pager};
 use crate::terminal::{Screen, stdout_screen};
 use crate::text::duration;
 
-/// The screen is redrawn this often without a change or a key: ages grow, and pulls make progress without an event.
+/// The redraw interval when nothing else triggers one. Ages increase and image pulls progress without an event.
 pub const TICK: Duration = Duration::from_secs(1);
 
-/// A process that was ended by a signal has this exit code plus the signal's number.
+/// A process terminated by a signal exits with this code plus the signal number.
 const SIGNALLED: u8 = 128;
 
-/// Shows each state until the user quits or a signal ends the program. `text` formats a state; its second
-/// argument is the filter that the user has typed.
+/// Shows each state until the user quits or a signal terminates the process. `text` formats a state, and its second
+/// argument is the filter that the user typed.
 pub async fn show<T>(
     mut states: watch::Receiver<T>,
     mut connected: watch::Receiver<bool>,
@@ -56,7 +56,7 @@ pub async fn show<T>(
     }
 }
 
-/// The message in the last line of the screen when the daemon does not answer or has no majority.
+/// Returns the status line message for a daemon that is unreachable or has no quorum.
 fn notice(connected: bool, stale: Option<Duration>) -> Option<String> {
     if !connected {
         return Some("The daemon does not answer; trying to reach it again. q quits".to_owned());
@@ -70,7 +70,8 @@ fn listen(kind: SignalKind) -> Result<Signal, Failure> {
     signal(kind).map_err(|error| UserError::internal("signals cannot be waited for", error).into())
 }
 
-/// The signals that end the program. They are handled here so that the terminal is restored first; `main` handles SIGINT.
+/// The signals that terminate the process. They are handled here so that the terminal is restored first. `main` handles
+/// SIGINT.
 struct EndSignals {
     terminated: Signal,
     hung_up: Signal,
@@ -90,7 +91,7 @@ impl EndSignals {
     }
 }
 
-/// The error for a watch that `--timeout` has ended.
+/// Returns the error for a watch that reached `--timeout`.
 pub fn timed_out(after: Duration, connected: bool) -> UserError {
     if connected {
         return UserError::new(

@@ -1,9 +1,9 @@
-//! Runs `jaco`, the command line client.
+//! Runs `jaco`, the command-line client.
 //!
-//! Each command has its own file in `command/`. The types of `jaco_output` turn the daemon's answers into output, without
-//! side effects. `printer` writes results to standard output; `failure` turns errors into text and an exit code.
+//! Each command has its own file in `command/`. The types in `jaco_output` render daemon responses, without side
+//! effects. `printer` writes results to standard output, and `failure` maps errors to a message and an exit code.
 
-// No other crate uses a program: `pub` marks the items that a module offers to the other modules.
+// No other crate can import a binary, so `pub` only marks the items that a module exposes to other modules.
 #![allow(unreachable_pub)]
 
 mod blocking;
@@ -49,11 +49,11 @@ use failure::{Failure, Reporting};
 use jaco_output::{self as view, table, text};
 
 fn main() -> ExitCode {
-    // When a shell requests completions, the program does nothing else.
+    // If a shell is requesting completions, print them and exit.
     let completion = CompleteEnv::with_factory(|| names::for_shell(cli::definition())).var(names::VARIABLE);
     match completion.try_complete(std::env::args_os(), std::env::current_dir().ok().as_deref()) {
         Ok(false) => {}
-        // An error is not reported: the message would appear in the middle of the line that the user is typing.
+        // Errors are not reported, because the message would appear in the middle of the line that the user is typing.
         Ok(true) | Err(_) => return ExitCode::SUCCESS,
     }
     let arguments: Vec<OsString> = std::env::args_os().collect();

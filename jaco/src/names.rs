@@ -1,6 +1,6 @@
-//! Completes names of deployments, services, replicas and nodes in the shell.
+//! Provides shell completion for deployment, service, replica and node names.
 //!
-//! The names come from the cluster. If it does not answer within a second, there are no completions and no error.
+//! The names come from the cluster. If it does not respond within a second, there are no completions and no error.
 
 use std::ffi::OsString;
 use std::time::Duration;
@@ -14,10 +14,10 @@ use jaco_types::UserError;
 use crate::global::Global;
 use crate::transport;
 
-/// The environment variable with which the shell's script requests completions.
+/// The environment variable that the shell script sets to request completions.
 pub const VARIABLE: &str = "JACO_COMPLETE";
 
-/// How long the cluster may take: the user has pressed Tab and is waiting.
+/// Timeout for querying the cluster. It is short because the user has pressed Tab and is waiting.
 const PATIENCE: Duration = Duration::from_secs(1);
 
 /// The kinds of names.
@@ -30,14 +30,14 @@ enum Kind {
     Node,
 }
 
-/// Adds completion to every argument that takes such a name. The value name shows it: `<DEPLOYMENT>`,
+/// Adds completion to every argument that takes such a name, based on its value name: `<DEPLOYMENT>`,
 /// `<DEPLOYMENT[/SERVICE]>`, `<REPLICA>` or `<HOSTNAME>`.
 pub fn complete(command: Command) -> Command {
     command.mut_args(with_names).mut_subcommands(complete)
 }
 
-/// The definition of the command line for completions. Options are offered only after a dash, or when nothing else
-/// fits: about fifteen of them would hide the names.
+/// Returns the command-line definition for completion. Options are offered only after a dash or when nothing else
+/// matches, because about fifteen of them would bury the names.
 pub fn for_shell(command: Command) -> Command {
     let typed = std::env::args_os().next_back().unwrap_or_default();
     if typed.to_string_lossy().starts_with('-') {
@@ -73,7 +73,7 @@ fn kinds(value_name: &str) -> Vec<Kind> {
 fn candidates(kinds: &[Kind]) -> Vec<CompletionCandidate> {
     let Ok(runtime) = tokio::runtime::Builder::new_current_thread().enable_all().build() else { return Vec::new() };
     let names = runtime.block_on(async { tokio::time::timeout(PATIENCE, ask(kinds)).await });
-    // An error gives no completions. A message would appear in the middle of the line that the user is typing.
+    // On error, offer no completions. A message would appear in the middle of the line that the user is typing.
     names.ok().and_then(Result::ok).unwrap_or_default().into_iter().map(CompletionCandidate::new).collect()
 }
 
@@ -109,7 +109,7 @@ async fn ask(kinds: &[Kind]) -> Result<Vec<String>, UserError> {
     Ok(names)
 }
 
-/// The options that select the cluster. Only these are read from an unfinished command line.
+/// The options that select the cluster. Only these are parsed from an incomplete command line.
 const CLUSTER_OPTIONS: [&str; 7] =
     ["--context", "--server", "--server-name", "--token-file", "--ca-cert", "--ca-fingerprint", "--socket"];
 

@@ -1,4 +1,4 @@
-//! Scrolls and filters a text that may be longer than the terminal. Pure.
+//! Scrolls and filters text that may be longer than the terminal, without doing any I/O.
 
 use console::{measure_text_width, strip_ansi_codes, truncate_str};
 
@@ -19,7 +19,7 @@ pub enum Key {
     Letter(char),
 }
 
-/// Decodes the bytes of a terminal into keys. Sequences that have no meaning here are left out.
+/// Decodes terminal input into keys. Unknown sequences are skipped.
 pub fn keys(bytes: &[u8]) -> Vec<Key> {
     const SEQUENCES: [(&str, Key); 14] = [
         ("\x1b[A", Key::Up),
@@ -64,19 +64,19 @@ pub fn keys(bytes: &[u8]) -> Vec<Key> {
     keys
 }
 
-/// What to do after a key.
+/// What to do after a key press.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum After {
-    /// The watch goes on.
+    /// Continue watching.
     Stay,
-    /// The user quits.
+    /// Quit.
     Quit,
 }
 
-/// A filter with this many bytes takes no more letters.
+/// The maximum filter length. Further input is ignored.
 const LONGEST_FILTER: usize = 60;
 
-/// The scroll position in a text, and the filter.
+/// The scroll position and the filter.
 #[derive(Debug, Default)]
 pub struct Pager {
     /// The first line shown.
@@ -87,12 +87,12 @@ pub struct Pager {
 }
 
 impl Pager {
-    /// The filter that the user has typed; empty to show everything.
+    /// Returns the filter that the user typed. An empty filter shows everything.
     pub fn filter(&self) -> &str {
         &self.filter
     }
 
-    /// Handles a key on a terminal with this many lines.
+    /// Handles a key press on a terminal with this many rows.
     pub fn press(&mut self, key: Key, rows: usize) -> After {
         if self.is_typing {
             self.type_filter(key);
@@ -125,7 +125,7 @@ impl Pager {
         self.first = 0;
     }
 
-    /// Draws the whole screen: the visible part of the text, and in the last line the notice or a list of the keys.
+    /// Renders the whole screen: the visible part of the text, and a footer with the notice or the key bindings.
     pub fn draw(&mut self, text: &str, notice: Option<&str>, screen: &Screen) -> String {
         let lines: Vec<String> = text.lines().flat_map(|line| fitting(line, screen.columns)).collect();
         let room = screen.rows.saturating_sub(1);
@@ -152,7 +152,7 @@ impl Pager {
     }
 }
 
-/// Breaks a line into lines that fit the terminal. Such a line loses its colours, as a break may fall into their codes.
+/// Wraps a line to the terminal width. A wrapped line loses its colors, because a break could split an escape sequence.
 fn fitting(line: &str, columns: usize) -> Vec<String> {
     if measure_text_width(line) <= columns {
         return vec![line.to_owned()];
@@ -160,8 +160,8 @@ fn fitting(line: &str, columns: usize) -> Vec<String> {
     fold(&strip_ansi_codes(line), columns)
 }
 
-/// Breaks a line into lines that are no longer than `width`, between words where that is possible. A longer word is broken
-/// too, as the full screen does not fold lines by itself.
+/// Wraps a line at `width`, between words where possible. Longer words are split too, because line wrapping is disabled
+/// in full-screen mode.
 fn fold(line: &str, width: usize) -> Vec<String> {
     let width = width.max(1);
     let mut lines = vec![String::new()];
@@ -174,7 +174,7 @@ fn fold(line: &str, width: usize) -> Vec<String> {
         }
         for c in word.chars() {
             let length = measure_text_width(c.encode_utf8(&mut [0; 4]));
-            // A blank at the end of a line needs no room.
+            // A trailing space does not count toward the width.
             if used + length > width && c != ' ' {
                 lines.push(String::new());
                 used = 0;

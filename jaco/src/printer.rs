@@ -12,15 +12,15 @@ use crate::failure::Failure;
 use crate::terminal::{Screen, write_stderr, write_stderr_verbatim};
 use crate::text::duration;
 
-/// The form of the output.
+/// The output format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, ValueEnum)]
 pub enum Format {
-    /// For people.
+    /// Human-readable text.
     #[default]
     Table,
-    /// For programs.
+    /// Machine-readable JSON.
     Json,
-    /// For both.
+    /// YAML, readable by both people and programs.
     Yaml,
 }
 
@@ -29,33 +29,33 @@ pub struct Printer<W: Write> {
     out: W,
     format: Format,
     quiet: bool,
-    /// The terminal; `None` for a pipe.
+    /// The terminal, or `None` for a pipe.
     screen: Option<Screen>,
-    /// Items of a stream printed so far.
+    /// The number of stream items printed so far.
     items: usize,
-    /// Whether the daemon's answers may be out of date.
+    /// Whether the daemon's responses may be stale.
     staleness: Staleness,
-    /// Whether the user was warned that the last answer may be out of date.
+    /// Whether the user was warned that the last response may be stale.
     warned: bool,
 }
 
-/// The printer of a command.
+/// The printer that commands use.
 pub type StdoutPrinter = Printer<io::Stdout>;
 
 impl<W: Write> Printer<W> {
-    /// A printer; `screen` only when the output is a terminal.
+    /// Creates a printer. Pass `screen` only if the output is a terminal.
     pub fn new(out: W, format: Format, quiet: bool, screen: Option<Screen>) -> Self {
         Printer { out, format, quiet, screen, items: 0, staleness: Staleness::default(), warned: false }
     }
 
-    /// Marks answers of a node that has no majority: with a warning on standard error, and with
-    /// `stale: true` in JSON and YAML objects.
+    /// Flags responses from a node without a quorum, with a warning on standard error and `stale: true` in JSON and
+    /// YAML objects.
     #[must_use]
     pub fn with_staleness(self, staleness: Staleness) -> Self {
         Printer { staleness, ..self }
     }
 
-    /// Whether the present answer may be out of date. Warns the user when the previous one was not.
+    /// Returns whether the current response may be stale, and warns the user if the previous one was not.
     fn is_stale(&mut self) -> bool {
         let since = self.staleness.get();
         if !self.warned
@@ -85,7 +85,7 @@ impl<W: Write> Printer<W> {
         self.write(&text)
     }
 
-    /// Prints one item of an endless list. Each item is a line of text or JSON; YAML documents are separated by `---`.
+    /// Prints one item of a stream. Each item is one line of text or JSON, and YAML documents are separated by `---`.
     pub fn item<V: Printable>(&mut self, view: &V) -> Result<(), Failure> {
         self.items(std::slice::from_ref(view))
     }
@@ -136,7 +136,7 @@ impl<W: Write> Printer<W> {
     }
 }
 
-/// Serialises a view, with the field `stale` if it is set. A list cannot have fields, and is written without it.
+/// Serializes a view, adding the `stale` field if it is set. A list cannot have fields, so it is written without it.
 fn with_stale<V: Printable, E: std::fmt::Display>(
     view: &V,
     stale: bool,
@@ -170,7 +170,7 @@ fn unprintable(error: &dyn std::fmt::Display) -> Failure {
     jaco_types::UserError::internal("the result cannot be printed in this format", error).into()
 }
 
-/// Prints help or a version, which `cli` has laid out.
+/// Prints help or version text that `cli` has already formatted.
 pub fn print_plain(text: &str) -> Result<(), Failure> {
     let mut out = io::stdout();
     out.write_all(text.as_bytes())?;

@@ -1,4 +1,4 @@
-//! Writes files that hold secrets. Only their owner can read them, and an incomplete file never appears.
+//! Writes files that contain secrets. They are written atomically, and only their owner can read them.
 
 use std::io;
 use std::path::Path;
@@ -6,12 +6,12 @@ use std::path::Path;
 use jaco_fs::{AtomicFile, Durability, create_private_directory};
 use jaco_types::{ErrorCode, UserError};
 
-/// Makes a directory with mode 0700, and missing ones above it. An existing directory is not changed.
+/// Creates a directory and any missing parents with mode 0700. An existing directory is not changed.
 pub fn make_directory(path: &Path) -> Result<(), UserError> {
     create_private_directory(path).map_err(|error| failed(path, &error))
 }
 
-/// Writes a file of mode 0600 under a temporary name, syncs it and renames it into place.
+/// Writes a file with mode 0600 under a temporary name, syncs it, and renames it into place.
 pub fn write(path: &Path, content: impl AsRef<[u8]>) -> Result<(), UserError> {
     AtomicFile::unique_in(&path.with_file_name(""), ".jaco-")
         .and_then(|file| file.commit_with(content.as_ref(), path, Durability::File))

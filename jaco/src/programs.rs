@@ -1,4 +1,4 @@
-//! Finds and runs other programs of this machine, such as `jacod` and `systemctl`.
+//! Finds and runs other local executables, such as `jacod` and `systemctl`.
 
 use std::io;
 use std::path::PathBuf;
@@ -9,7 +9,7 @@ use tokio::process::Command;
 
 use crate::text::one_line;
 
-/// The path of `jacod`: beside this program if it is installed there, or else the one in the search path.
+/// Returns the path of `jacod`: next to this binary if it is installed there, or else a name to look up in `PATH`.
 pub fn daemon() -> PathBuf {
     let name = "jacod";
     match std::env::current_exe().map(|own| own.with_file_name(name)) {
@@ -18,9 +18,10 @@ pub fn daemon() -> PathBuf {
     }
 }
 
-/// The standard output of a program that succeeds within `limit`. Otherwise the error has the last lines of its standard error.
+/// Runs a command and returns its standard output if it succeeds within `limit`. Otherwise, the error contains the last
+/// lines of its standard error.
 pub async fn output(command: &mut Command, limit: Duration) -> io::Result<String> {
-    // Ctrl-C is for this program to handle, so the child gets a process group of its own.
+    // `jaco` handles Ctrl-C itself, so run the child in its own process group.
     let running = command.stdin(Stdio::null()).process_group(0).kill_on_drop(true).output();
     let late = |_| io::Error::new(io::ErrorKind::TimedOut, format!("it did not end within {} s", limit.as_secs()));
     let output = tokio::time::timeout(limit, running).await.map_err(late)??;

@@ -1,6 +1,6 @@
-//! Shows progress on standard error: that of replicas here, and that of a copy in `meter`.
+//! Shows replica progress on standard error. The `meter` module shows the progress of a copy.
 //!
-//! On a terminal each replica has a line, which is redrawn in place. In a pipe each change is a new line.
+//! On a terminal, each replica has a line that is redrawn in place. In piped output, each change is a new line.
 
 mod meter;
 
@@ -14,7 +14,7 @@ use crate::invocation::Invocation;
 use crate::terminal::{Redrawn, Screen, Tone, stderr_screen, write_stderr, write_stderr_verbatim};
 use crate::text::{age, natural, one_line};
 
-/// How far a replica is. The lines are sorted in this order.
+/// The state of a replica's step. Lines are sorted in this order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Standing {
     /// The replica has failed.
@@ -28,18 +28,18 @@ pub enum Standing {
 /// The progress of one replica.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Step {
-    /// Replica id.
+    /// Replica ID.
     pub id: String,
-    /// What it is doing or waiting for.
+    /// What the replica is doing or waiting for.
     pub doing: String,
-    /// How far that is, when it is known. It changes so often that a pipe does not show it.
+    /// Progress details, if known. They change so often that piped output omits them.
     pub measure: Option<String>,
-    /// How far the replica is.
+    /// The state of the step.
     pub standing: Standing,
 }
 
 impl Step {
-    /// What it is doing, and how far that is.
+    /// Returns the activity and its progress details.
     pub fn text(&self) -> String {
         match &self.measure {
             Some(measure) => format!("{} ({measure})", self.doing),
@@ -57,7 +57,7 @@ impl Step {
     }
 }
 
-/// Shows the progress of the replicas that a change concerns.
+/// Shows the progress of the replicas that a change affects.
 pub struct Progress {
     output: Output,
     begun: Instant,
@@ -65,14 +65,14 @@ pub struct Progress {
 
 enum Output {
     Nowhere,
-    /// The last text that was written about each replica, by replica id.
+    /// The last text written for each replica, keyed by replica ID.
     Pipe(BTreeMap<String, String>),
     /// The rows that the next update replaces.
     Terminal(Redrawn),
 }
 
 impl Progress {
-    /// Shows nothing unless the invocation shows notes.
+    /// Creates a progress display, which is hidden unless the invocation shows notes.
     pub fn new(invocation: &Invocation<'_>) -> Self {
         let output = match stderr_screen() {
             _ if !invocation.shows_notes() => Output::Nowhere,
@@ -82,18 +82,18 @@ impl Progress {
         Progress { output, begun: Instant::now() }
     }
 
-    /// Shows nothing.
+    /// Creates a hidden progress display.
     #[cfg(test)]
     pub fn hidden() -> Self {
         Progress { output: Output::Nowhere, begun: Instant::now() }
     }
 
-    /// Whether it shows the elapsed time, and so needs updates also without a change.
+    /// Returns whether the display shows the elapsed time, and therefore needs updates even without a change.
     pub fn is_live(&self) -> bool {
         matches!(self.output, Output::Terminal(_))
     }
 
-    /// Shows the steps as they are now.
+    /// Shows the current steps.
     pub fn update(&mut self, steps: &[Step]) {
         match &mut self.output {
             Output::Nowhere => {}
@@ -105,12 +105,12 @@ impl Progress {
         }
     }
 
-    /// Writes a message that later updates do not replace.
+    /// Prints a message that later updates do not overwrite.
     pub fn say(&mut self, text: &str) {
         self.explain(&wrapped(text, stderr_screen().as_ref()));
     }
 
-    /// The same for an explanation, which is laid out already and has the output of containers in it.
+    /// Like [`Self::say`], but for preformatted text that includes container output.
     pub fn explain(&mut self, text: &str) {
         if !matches!(self.output, Output::Nowhere) && !text.is_empty() {
             write_stderr_verbatim(text);
@@ -118,12 +118,12 @@ impl Progress {
         }
     }
 
-    /// Writes a message above the steps. The next update draws them again.
+    /// Prints a message above the steps, which the next update redraws.
     pub fn say_above(&mut self, text: &str) {
         self.output_above(&wrapped(text, stderr_screen().as_ref()));
     }
 
-    /// The same for a line of a container, which is not wrapped.
+    /// Like [`Self::say_above`], but for a line of container output, which is not wrapped.
     pub fn output_above(&mut self, line: &str) {
         match &mut self.output {
             Output::Nowhere => {}
@@ -132,7 +132,7 @@ impl Progress {
         }
     }
 
-    /// Keeps the present lines: another text was written below them, so the next update must not replace them.
+    /// Keeps the current lines. Other text was written below them, so the next update must not overwrite them.
     fn keep_lines(&mut self) {
         if let Output::Terminal(drawn) = &mut self.output {
             drawn.keep();
@@ -140,7 +140,7 @@ impl Progress {
     }
 }
 
-/// The lines for the replicas that have changed since the last call.
+/// Returns a line for each replica that changed since the last call.
 fn changes(written: &mut BTreeMap<String, String>, steps: &[Step]) -> Vec<String> {
     let mut lines = Vec::new();
     written.retain(|id, _| {
@@ -159,7 +159,8 @@ fn changes(written: &mut BTreeMap<String, String>, steps: &[Step]) -> Vec<String
     lines
 }
 
-/// The lines for a terminal: failures first, and no more than its height, as rows that have scrolled away cannot be replaced.
+/// Returns the lines for a terminal, with failures first. They are limited to the terminal height, because rows that
+/// have scrolled off cannot be redrawn.
 fn block(steps: &[Step], elapsed: &str, screen: &Screen) -> Vec<String> {
     let mut steps: Vec<&Step> = steps.iter().collect();
     steps.sort_by(|a, b| a.standing.cmp(&b.standing).then_with(|| natural(&a.id, &b.id)));

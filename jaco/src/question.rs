@@ -1,4 +1,4 @@
-//! Asks or warns the user before a step that replaces or deletes data.
+//! Prompts or warns the user before a step that replaces or deletes data.
 
 use std::io::{self, IsTerminal};
 use std::time::Duration;
@@ -12,7 +12,7 @@ use crate::terminal::{prompt, write_stderr_verbatim};
 
 const COUNTDOWN_SECONDS: u32 = 5;
 
-/// The flag of a command that counts down. A question would hang the scripts that were written before it.
+/// The flag for commands that count down instead of prompting. A prompt would hang existing scripts.
 #[derive(Debug, Clone, Copy, Args)]
 pub struct Countdown {
     /// Skip the countdown on a terminal.
@@ -21,13 +21,13 @@ pub struct Countdown {
 }
 
 impl Countdown {
-    /// Warns of each loss. On a terminal it then leaves time for Ctrl-C.
+    /// Prints a warning for each loss. On a terminal, it then waits so that the user can press Ctrl-C.
     pub async fn after(self, losses: &[String], invocation: &Invocation<'_>) {
         losses.iter().for_each(|loss| invocation.warn(loss));
         if self.yes || losses.is_empty() || !io::stderr().is_terminal() || !invocation.speaks_text() {
             return;
         }
-        // A terminal that takes no output must not fail the command.
+        // A failed write to the terminal must not fail the command.
         prompt("Press Ctrl-C to cancel; --yes skips this wait:").ok();
         for left in (1..=COUNTDOWN_SECONDS).rev() {
             prompt(&left.to_string()).ok();
@@ -37,7 +37,7 @@ impl Countdown {
     }
 }
 
-/// Errors: `usage` without a terminal, and `conflict` for any answer but yes.
+/// Prompts for confirmation. Fails with `usage` without a terminal, and with `conflict` for any answer but yes.
 pub async fn confirm(question: &str) -> Result<(), UserError> {
     if !io::stdin().is_terminal() {
         return Err(UserError::new(

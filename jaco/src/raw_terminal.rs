@@ -1,4 +1,4 @@
-//! Connects the user's terminal with a program in a container: every key goes to the program, also Ctrl-C.
+//! Attaches the user's terminal to a process in a container, forwarding every key, including Ctrl-C.
 
 use std::io;
 
@@ -6,13 +6,13 @@ use jaco_proto::v1::TerminalSize;
 use jaco_types::UserError;
 use rustix::termios::{OptionalActions, Termios, tcgetattr, tcgetwinsize, tcsetattr};
 
-/// The terminal in raw mode. Dropping this restores its former settings.
+/// The terminal in raw mode. Dropping this restores its original settings.
 pub struct RawTerminal {
     before: Termios,
 }
 
 impl RawTerminal {
-    /// Puts the terminal of standard input into raw mode. Standard input must be a terminal.
+    /// Switches standard input, which must be a terminal, to raw mode.
     pub fn begin() -> Result<RawTerminal, UserError> {
         let failed = |error| UserError::internal("the terminal cannot be used", error);
         let before = tcgetattr(io::stdin()).map_err(failed)?;
@@ -25,12 +25,13 @@ impl RawTerminal {
 
 impl Drop for RawTerminal {
     fn drop(&mut self) {
-        // `Drain` waits until all output is shown. An error is ignored, as it means that the terminal was closed.
+        // `Drain` waits until all output is written. Errors are ignored, because they mean that the terminal was
+        // closed.
         tcsetattr(io::stdin(), OptionalActions::Drain, &self.before).ok();
     }
 }
 
-/// The size of the terminal, when standard output or standard input is one.
+/// Returns the terminal size, if standard output or standard input is a terminal.
 pub fn size() -> Option<TerminalSize> {
     let size = tcgetwinsize(io::stdout()).or_else(|_| tcgetwinsize(io::stdin())).ok()?;
     (size.ws_col > 0 && size.ws_row > 0).then(|| TerminalSize { columns: size.ws_col.into(), rows: size.ws_row.into() })

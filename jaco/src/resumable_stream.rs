@@ -1,4 +1,4 @@
-//! Follows endless streams, and resumes them after a restart or an upgrade of the daemon.
+//! Follows long-lived streams, and resumes them after a daemon restart or upgrade.
 
 use std::time::Duration;
 
@@ -11,24 +11,24 @@ use crate::invocation::Invocation;
 use crate::printer::StdoutPrinter;
 use crate::text::duration;
 
-/// How long a lost daemon may be away (a restart, an upgrade) before that is an error.
+/// How long the daemon may be unreachable, for example during a restart or an upgrade, before that is an error.
 pub const PATIENCE: Duration = Duration::from_secs(15);
 
-/// Pause before each attempt to connect again.
+/// The delay before each reconnection attempt.
 pub const PAUSE: Duration = Duration::from_millis(200);
 
-/// A stream that can be resumed where it ended.
+/// A stream that can be resumed where it left off.
 pub trait Resumable {
-    /// What the daemon sends.
+    /// The message type that the daemon sends.
     type Message;
 
-    /// The name of the stream in messages, such as `the logs`.
+    /// The name of the stream in messages, such as `the log stream`.
     const NAME: &'static str;
 
-    /// Opens the stream: the first time at its beginning, later where it ended.
+    /// Opens the stream, from the beginning the first time, and afterward from where it left off.
     async fn open(&mut self, client: &Client, deadline: Deadline) -> Result<Events<Self::Message>, UserError>;
 
-    /// Prints what is new in a message.
+    /// Prints the new content of a message.
     fn take(
         &mut self,
         message: Self::Message,
@@ -39,7 +39,8 @@ pub trait Resumable {
 
 /// Follows a stream until the deadline, or until its deployment or service is deleted.
 ///
-/// Errors: what the daemon refuses; `unreachable` when it was away for 15 s; `wait_timeout` at the deadline.
+/// Fails with any error from the daemon, with `unreachable` after 15 s without a connection, or with `wait_timeout` at
+/// the deadline.
 pub async fn follow<R: Resumable>(
     source: &mut R,
     invocation: &Invocation<'_>,
@@ -50,8 +51,8 @@ pub async fn follow<R: Resumable>(
     go_on(source, &client, stream, invocation, deadline).await
 }
 
-/// Like `follow`, for a stream whose existing messages were read already. If the daemon has
-/// been lost since then, it is reached again.
+/// Like `follow`, for a stream whose existing messages were already read. Reconnects if the connection was lost since
+/// then.
 pub async fn follow_on<R: Resumable>(
     source: &mut R,
     client: &Client,
@@ -84,8 +85,8 @@ async fn go_on<R: Resumable>(
                 source.take(message, &mut printer, invocation)?;
                 continue;
             }
-            // A daemon ends a stream when it stops, and when the deployment is deleted. Opening
-            // the stream again shows which of the two it was.
+            // The daemon closes a stream both when it stops and when the deployment is deleted. Reopening the stream
+            // shows which one happened.
             Some(Ok(None)) => None,
             Some(Err(error)) if is_lost(&error) => Some(error),
             Some(Err(error)) => return Err(error.into()),
@@ -99,7 +100,7 @@ async fn go_on<R: Resumable>(
     }
 }
 
-/// Tries to open the stream again, for 15 s at most, and warns the user about it.
+/// Tries to reopen the stream for up to 15 s, and warns the user.
 async fn reopen<R: Resumable>(
     source: &mut R,
     client: &Client,
@@ -124,7 +125,7 @@ async fn reopen<R: Resumable>(
                 invocation.warn(&format!("reached the daemon again; {} go on", R::NAME));
                 return Ok(stream);
             }
-            // A daemon that has just started may answer before it has read its state.
+            // A daemon that has just started may respond before it has loaded its state.
             Err(error) if is_lost(&error) || error.code == ErrorCode::ClusterUninitialized => {
                 warn_once(&mut warned, &error.message);
                 if Instant::now() >= end {
@@ -136,15 +137,15 @@ async fn reopen<R: Resumable>(
     }
 }
 
-/// Whether an error means that the stream may go on in a moment: `unreachable`, `no_leader` (an election), or a failure
-/// of the transport without an error code of ours.
+/// Returns whether an error is transient, so that the stream can be resumed: `unreachable`, `no_leader` (an election),
+/// or a transport failure without a JACO error code.
 pub fn is_lost(error: &UserError) -> bool {
     let untyped = || error.details.get("reason").is_some_and(|reason| reason.starts_with("gRPC status"));
     matches!(error.code, ErrorCode::Unreachable | ErrorCode::NoLeader)
         || (error.code == ErrorCode::Internal && untyped())
 }
 
-/// Whether an error means that the deployment or service was deleted. That ends the stream without a failure.
+/// Returns whether an error means that the deployment or service was deleted, which ends the stream successfully.
 fn is_gone(error: &UserError) -> bool {
     matches!(error.code, ErrorCode::DeploymentNotFound | ErrorCode::UnknownService)
 }

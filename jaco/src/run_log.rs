@@ -1,4 +1,4 @@
-//! Reads the logs of jobs' runs piece by piece, and leaves out the lines that two overlapping reads share.
+//! Reads job run logs incrementally, and skips the lines that overlapping reads repeat.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -7,23 +7,24 @@ use jaco_client::{Client, Deadline};
 use jaco_proto::v1::{Job, JobRun, LogLine, LogsRequest, logs_response::Event};
 use tokio::time::Instant;
 
-/// A resumed stream begins this long before the last line: engines cut times to whole seconds, and lines may arrive late.
+/// A resumed stream starts this long before the last line, because Docker truncates times to whole seconds and lines
+/// may arrive late.
 pub const OVERLAP: Duration = Duration::from_secs(5);
-/// Longest wait for the next line of a read.
+/// Timeout for the next line of a read.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// The newest time stamp among the printed lines of a replica, and how many of them have it.
+/// The newest timestamp among a replica's printed lines, and how many lines have it.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 struct Newest {
     ts_ms: u64,
     count: usize,
 }
 
-/// Remembers which log lines were printed.
+/// Tracks which log lines were printed.
 #[derive(Default)]
 pub struct Printed {
     printed: BTreeMap<String, Newest>,
-    /// The printed lines of each replica that a resumed stream sends again.
+    /// For each replica, the printed lines that a resumed stream will send again.
     repeated: BTreeMap<String, Newest>,
 }
 
@@ -32,12 +33,12 @@ impl Printed {
         self.printed.is_empty()
     }
 
-    /// Notes that a new stream begins.
+    /// Records that a new stream is starting.
     pub fn expect_repeats(&mut self) {
         self.repeated.clone_from(&self.printed);
     }
 
-    /// Whether a line was not printed before.
+    /// Returns whether a line has not been printed before.
     pub fn is_new(&mut self, line: &LogLine) -> bool {
         if let Some(old) = self.repeated.get_mut(&line.replica_id) {
             if line.ts_ms < old.ts_ms {
@@ -58,18 +59,20 @@ impl Printed {
     }
 }
 
-/// Follows the logs of runs by repeated reads. Unlike a stream, a read after the end of a run is sure to have its last line.
+/// Follows run logs by polling. Unlike a stream, a read after a run has finished is guaranteed to include its last
+/// line.
 #[derive(Default)]
 pub struct RunLog {
     printed: Printed,
-    /// The beginning of the last whole read of each run.
+    /// The start time of each run's last complete read.
     read_at: BTreeMap<String, Instant>,
     finished: BTreeSet<String>,
     has_warned: bool,
 }
 
 impl RunLog {
-    /// Passes on the new lines of a run. A log that cannot be read must not end a wait, so the first such failure is returned as a warning.
+    /// Passes a run's new lines to `print`. An unreadable log must not abort a wait, so the first such failure is
+    /// returned as a warning.
     pub async fn read<E>(
         &mut self,
         client: &Client,
@@ -99,7 +102,7 @@ impl RunLog {
                     Some(Err(error)) => break error.message,
                     Some(Ok(Some(message))) => match message.event {
                         Some(Event::Line(line)) if self.printed.is_new(&line) => print(line)?,
-                        // The lines of a node that is down still follow, from their copy.
+                        // If a node is down, its lines still follow, from the replicated copy.
                         Some(Event::Warning(warning)) => warned = Some(warning.message),
                         Some(Event::Line(_) | Event::Lines(_)) | None => {}
                     },

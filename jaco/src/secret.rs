@@ -1,6 +1,6 @@
 //! Reads secrets from files and from standard input.
 //!
-//! There, unlike on the command line, neither the list of processes nor the shell's history shows them.
+//! Unlike command-line arguments, these do not appear in the process list or the shell history.
 
 use std::convert::Infallible;
 use std::fmt;
@@ -12,13 +12,13 @@ use std::str::FromStr;
 use jaco_types::{ErrorCode, UserError};
 use rustix::termios::{LocalModes, OptionalActions, Termios, tcgetattr, tcsetattr};
 
-/// Longest first line that is accepted, bytes. All our secrets are shorter. The limit keeps a wrong file from being read whole.
+/// The maximum length of the first line. All JACO secrets are shorter. The limit prevents reading all of a wrong file.
 const MAX_BYTES: u64 = 4096;
 
-/// Largest file of keys or certificates, bytes.
+/// The maximum size of a key or certificate file.
 const MAX_FILE_BYTES: usize = 32 * 1024;
 
-/// Reads a whole file of keys or certificates; `-` is standard input.
+/// Reads an entire key or certificate file. `-` is standard input.
 pub fn read_whole(path: &Path) -> Result<String, UserError> {
     let read = |input: &mut dyn Read| io::read_to_string(input.take(MAX_FILE_BYTES as u64 + 1));
     let text = if path == Path::new("-") {
@@ -36,7 +36,8 @@ pub fn read_whole(path: &Path) -> Result<String, UserError> {
         .with("path", path.display()))
 }
 
-/// Reads a value byte for byte from a file or a pipe, or asks for it on the terminal. Errors do not name the file: users type the value there.
+/// Reads a value verbatim from a file or a pipe, or prompts for it on the terminal. Errors do not name the file,
+/// because users may pass the value itself there by mistake.
 pub async fn read_value(file: Option<std::path::PathBuf>, prompt: &'static str) -> Result<Vec<u8>, UserError> {
     let file = file.filter(|file| file != Path::new("-"));
     let is_typed = file.is_none() && io::IsTerminal::is_terminal(&io::stdin());
@@ -69,7 +70,7 @@ pub async fn read_value(file: Option<std::path::PathBuf>, prompt: &'static str) 
     }
 }
 
-/// Keeps the terminal from showing what is typed, until it is dropped.
+/// Disables terminal echo until it is dropped.
 struct HiddenInput(Termios);
 
 impl HiddenInput {
@@ -89,14 +90,14 @@ impl Drop for HiddenInput {
     }
 }
 
-/// A secret that the user gave. `Debug` does not show it.
+/// A secret that the user provided. Its `Debug` output is redacted.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Secret(String);
 
 impl Secret {
-    /// Reads the first line of a file; `-` is standard input. Blocks until the line is there.
+    /// Reads the first line of a file, blocking until it is available. `-` is standard input.
     ///
-    /// Errors: `usage` for a file that cannot be read, is empty, or holds something longer than a secret.
+    /// Fails with `usage` if the file is unreadable or empty, or if the line is too long to be a secret.
     pub fn read(path: &Path) -> Result<Secret, UserError> {
         let line = if path == Path::new("-") {
             first_line(io::stdin().lock())
@@ -161,7 +162,7 @@ mod tests {
             let error = first_line(wrong).unwrap_err().to_string();
             assert!(error.contains("first line") && !error.contains("sesame"), "{error}");
         }
-        // Without a bound this would never end.
+        // Without a size limit, this would never return.
         assert_eq!(Secret::read(Path::new("/dev/zero")).unwrap_err().code, ErrorCode::Usage);
         let error = Secret::read(Path::new("/nonexistent/token")).unwrap_err();
         assert!(error.code == ErrorCode::Usage && error.message.contains("/nonexistent/token"), "{error}");

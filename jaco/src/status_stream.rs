@@ -1,4 +1,4 @@
-//! Reads the status of deployments at once, and again after every change.
+//! Reads the status of deployments immediately, and again after every change.
 
 use std::time::Duration;
 
@@ -10,28 +10,28 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::resumable_stream::{PATIENCE, PAUSE, is_lost};
 
-/// Deadline of each single call.
+/// Timeout for each request.
 const CALL: Duration = Duration::from_secs(10);
 
-/// How often the status is requested from a daemon that cannot watch it: one without a majority, or of an older release.
+/// The polling interval for a daemon that cannot watch the status, because it has no quorum or runs an older release.
 const POLL: Duration = Duration::from_secs(1);
 
-/// An endless series of statuses.
+/// An unbounded stream of status snapshots.
 pub struct StatusStream<'a> {
     client: &'a Client,
     request: StatusRequest,
     stream: Option<Events<StatusResponse>>,
     begun: bool,
-    /// Since when the daemon has not answered.
+    /// When the daemon stopped responding.
     lost_at: Option<Instant>,
-    /// The node has ended the watch for lack of a majority, and still has none.
+    /// Whether the node closed the watch because it lost quorum, and still has none.
     is_cut_off: bool,
     outlasts_elections: bool,
     connected: watch::Sender<bool>,
 }
 
 impl<'a> StatusStream<'a> {
-    /// Statuses for this request.
+    /// Creates a status stream for this request.
     pub fn new(client: &'a Client, request: StatusRequest) -> Self {
         let connected = watch::Sender::new(true);
         StatusStream {
@@ -46,32 +46,33 @@ impl<'a> StatusStream<'a> {
         }
     }
 
-    /// Goes on while the node has no majority, where others end with `quorum_lost`. For a wait that has a deadline.
+    /// Keeps the stream going while the node has no quorum, instead of failing with `quorum_lost`. Use it for waits
+    /// that have a deadline.
     pub fn through_elections(self) -> Self {
         StatusStream { outlasts_elections: true, ..self }
     }
 
-    /// Whether the daemon could be reached the last time.
+    /// Returns whether the last attempt to reach the daemon succeeded.
     pub fn is_connected(&self) -> bool {
         *self.connected.borrow()
     }
 
-    /// Reports when the daemon is lost, and when it is reached again.
+    /// Returns a receiver that reports disconnects and reconnects.
     pub fn connection(&self) -> watch::Receiver<bool> {
         self.connected.subscribe()
     }
 
-    /// Returns the first status at once, and each later one after a change, or after `tick`
-    /// without a change. It may equal the previous one.
+    /// Returns the first status immediately, and each later one after a change, or after `tick` without one. It may
+    /// equal the previous status.
     ///
-    /// Errors: what the daemon refuses; `unreachable` when it has been away for 15 s. The
-    /// future can be dropped without losing a change.
+    /// Fails with any error from the daemon, or with `unreachable` after 15 s without a connection. The future can be
+    /// dropped without losing a change.
     pub async fn next(&mut self, tick: Option<Duration>) -> Result<StatusResponse, UserError> {
         loop {
             let answer = match tick {
                 Some(tick) if self.begun => match timeout(tick, self.change()).await {
                     Ok(answer) => answer,
-                    // Pulls make progress without a change.
+                    // Image pulls progress without a state change.
                     Err(_) => self.read().await,
                 },
                 Some(_) | None => self.change().await,
@@ -122,8 +123,9 @@ impl<'a> StatusStream<'a> {
         self.client.status(self.request.clone(), Deadline::after(CALL)).await
     }
 
-    /// A node without a majority ends the streams of remote clients, since it may have missed a revocation. It still answers single reads.
-    /// A slow election looks the same, and the cluster goes on after it.
+    /// Switches to polling. A node without a quorum closes the streams of remote clients, because it may have missed a
+    /// token revocation, but it still serves single reads. A slow election looks the same, and the cluster recovers
+    /// from it.
     fn cut_off(&mut self) {
         self.stream = None;
         if !std::mem::replace(&mut self.is_cut_off, true) {
@@ -131,7 +133,7 @@ impl<'a> StatusStream<'a> {
         }
     }
 
-    /// Notes that the daemon is lost, and returns since when.
+    /// Records that the daemon is unreachable, and returns since when.
     fn lost(&mut self, error: &UserError) -> Instant {
         self.stream = None;
         if self.lost_at.is_none() {

@@ -1,4 +1,4 @@
-//! Calls `systemctl`, and makes systemd start the daemon at boot.
+//! Runs `systemctl`, and enables the daemon to start at boot.
 
 use std::io;
 use std::time::Duration;
@@ -8,26 +8,27 @@ use tokio::process::Command;
 
 use crate::programs;
 
-/// How long `systemctl` may take.
+/// Timeout for `systemctl`.
 const LIMIT: Duration = Duration::from_secs(30);
 
 /// The result of enabling the unit.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Enabled {
-    /// Whether systemd starts the daemon at boot from now on.
+    /// Whether systemd will start the daemon at boot.
     pub enabled: bool,
     /// The result as a sentence for the user.
     pub text: String,
 }
 
 impl Enabled {
-    /// The result with `--no-systemd-enable`.
+    /// Returns the result for `--no-systemd-enable`.
     pub fn not_wanted() -> Self {
         Enabled { enabled: false, text: format!("{UNIT} was left as it is (--no-systemd-enable).") }
     }
 }
 
-/// Enables the unit without starting it. A failure is only part of the result: the node belongs to its cluster already.
+/// Enables the unit without starting it. A failure is only reported in the result, because the node already belongs to
+/// its cluster.
 pub async fn enable() -> Enabled {
     let by_hand = "jacod does not start at boot; `jaco doctor` says what is missing";
     let text = match systemctl(&["enable", UNIT]).await {
@@ -40,17 +41,17 @@ pub async fn enable() -> Enabled {
     Enabled { enabled: false, text }
 }
 
-/// The output of a call of `systemctl` that succeeds.
+/// Runs `systemctl` and returns its output if it succeeds.
 pub async fn systemctl(arguments: &[&str]) -> io::Result<String> {
     systemctl_within(arguments, LIMIT).await
 }
 
-/// The same for a call that waits for a unit, and so needs a limit of its own.
+/// Like [`systemctl`], for a call that waits for a unit and therefore needs its own timeout.
 pub async fn systemctl_within(arguments: &[&str], limit: Duration) -> io::Result<String> {
     programs::output(Command::new("systemctl").args(arguments), limit).await
 }
 
-/// A property of a unit; empty on a machine without systemd.
+/// Returns a unit property, or an empty string on a host without systemd.
 pub async fn property(unit: &str, name: &str) -> String {
     systemctl(&["show", "--value", "--property", name, unit]).await.unwrap_or_default()
 }

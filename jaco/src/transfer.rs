@@ -1,4 +1,4 @@
-//! Carries bytes between blocking code and a call of the daemon, and shows how far that is.
+//! Streams bytes between blocking code and a daemon call, and shows the progress.
 
 mod call;
 mod local_file;
@@ -22,11 +22,11 @@ use pipes::{PieceReader, PieceWriter};
 pub use call::{Place, VolumeCommand};
 pub use local_file::{check_replaceable, local};
 
-/// The most bytes in one message.
+/// The maximum number of bytes per message.
 pub const PIECE: usize = 64 * 1024;
 const START: Duration = Duration::from_secs(30);
 
-/// An action on a container, or a command on a volume.
+/// A running action on a container or command on a volume.
 pub struct Transfer {
     pub input: Option<Input>,
     answers: Answers,
@@ -34,7 +34,7 @@ pub struct Transfer {
 }
 
 impl Transfer {
-    /// `subject` names it in the line of progress; an empty one means no such line.
+    /// Starts an action. `subject` labels the progress line, which is hidden if `subject` is empty.
     pub async fn start(
         client: &Client,
         target: (Place, &str),
@@ -56,7 +56,7 @@ impl Transfer {
         Ok(Transfer { input, answers, meter: Meter::new(&crate::view::volume::name(volume), invocation) })
     }
 
-    /// Backs up volumes of one node as of one moment.
+    /// Backs up several volumes of one node at the same point in time.
     pub async fn of_frozen(
         client: &Client,
         volumes: &[&Volume],
@@ -86,7 +86,8 @@ impl Transfer {
         Ok(Transfer { input: None, answers: Answers::Volume(events), meter })
     }
 
-    /// The next piece of output; `None` when the action has succeeded, or one of its archives is whole. Cancelling loses nothing.
+    /// Returns the next chunk of output, or `None` when the action has succeeded or one of its archives is complete.
+    /// Cancel-safe.
     pub async fn next(&mut self) -> Result<Option<Vec<u8>>, UserError> {
         loop {
             match self.answers.next().await? {
@@ -102,7 +103,7 @@ impl Transfer {
         }
     }
 
-    /// Gives the output, or its next archive, to `read`, and waits for both to end.
+    /// Passes the output, or its next archive, to `read`, and waits for both to finish.
     pub async fn receive(
         &mut self,
         read: impl FnOnce(&mut dyn Read) -> io::Result<()> + Send + 'static,
@@ -122,7 +123,8 @@ impl Transfer {
         reading.await?.map(drop).map_err(local)
     }
 
-    /// Sends what `write` writes, and waits for the action's end. The input is declared whole only if `write` succeeds.
+    /// Sends the data that `write` produces, and waits for the action to finish. The input is marked as complete only
+    /// if `write` succeeds.
     pub async fn send(
         mut self,
         write: impl FnOnce(&mut dyn Write) -> io::Result<()> + Send + 'static,
@@ -145,13 +147,13 @@ impl Transfer {
             };
             match sent {
                 Some((length, true)) => self.meter.add(length),
-                // When the daemon takes no more, its answer tells why.
+                // If the daemon stops reading, its response explains why.
                 Some((_, false)) => return self.next().await.map(drop),
                 None => break,
             }
         }
         writing.await?.map_err(local)?;
-        // The answers are read meanwhile, since a daemon that has failed takes no more input.
+        // Read responses concurrently, because a daemon that has failed stops reading input.
         let end = async {
             input.end().await;
             std::future::pending().await

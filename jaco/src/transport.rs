@@ -1,7 +1,7 @@
-//! Decides which daemon a command talks to, and with which login and certificate authority.
+//! Decides which daemon a command connects to, and with which credentials and CA certificate.
 //!
-//! A context's own login, authority and server name take precedence over the environment, which may be meant for
-//! another cluster. Only the command line takes precedence over the context.
+//! A context's own credentials, CA and server name take precedence over the environment, which may be meant for another
+//! cluster. Only the command line takes precedence over the context.
 
 use std::path::PathBuf;
 
@@ -13,7 +13,7 @@ use crate::global::Environment;
 use crate::global::Global;
 use crate::secret::Secret;
 
-/// The token of the command line: that of `--token-file`, or `--token` itself. Blocks while it is read.
+/// Returns the token from `--token-file` or `--token`. Blocks while reading the file.
 pub fn given_token(global: &Global) -> Result<Option<Secret>, UserError> {
     match (&global.token_file, &global.token) {
         (Some(_), Some(_)) => {
@@ -24,7 +24,7 @@ pub fn given_token(global: &Global) -> Result<Option<Secret>, UserError> {
     }
 }
 
-/// Where the clusters file is.
+/// Returns the path of the clusters file.
 pub fn clusters_file(environment: Environment<'_>) -> Result<PathBuf, UserError> {
     contexts::default_path(environment).ok_or_else(|| {
         UserError::new(
@@ -34,26 +34,26 @@ pub fn clusters_file(environment: Environment<'_>) -> Result<PathBuf, UserError>
     })
 }
 
-/// The target of a command.
+/// The daemon that a command connects to.
 enum Target {
-    /// `host:port` of nodes, by flag or environment.
+    /// Node addresses as `host:port`, from a flag or the environment.
     Servers(String),
     Context(ContextInUse),
-    /// A control socket; `None` is the default one.
+    /// A control socket, or `None` for the default one.
     Socket(Option<PathBuf>),
 }
 
-/// The entry of the clusters file that a command uses.
+/// The context that a command uses.
 pub struct ContextInUse {
-    /// The clusters file.
+    /// The path of the clusters file.
     pub path: PathBuf,
     pub clusters: Clusters,
-    /// The entry's name.
+    /// The context name.
     pub name: String,
 }
 
-/// The target from the flags, else from the environment, else the current context of the clusters file, else the
-/// default socket. `--server` takes precedence over `--context`, and both take precedence over `--socket`.
+/// Selects the target from the flags, the environment, the current context or the default socket, in that order.
+/// `--server` takes precedence over `--context`, and both take precedence over `--socket`.
 fn target(global: &Global, environment: Environment<'_>) -> Result<Target, UserError> {
     let named = |name: String| {
         let path = clusters_file(environment)?;
@@ -86,7 +86,7 @@ fn target(global: &Global, environment: Environment<'_>) -> Result<Target, UserE
     Ok(Target::Socket(None))
 }
 
-/// The daemon to talk to, and the login for it.
+/// Returns the daemon to connect to, and the credentials for it.
 pub fn choice(global: &Global, token: Option<&Secret>, environment: Environment<'_>) -> Result<Choice, UserError> {
     let own = match target(global, environment)? {
         Target::Servers(servers) => RemoteChoice { servers, ..RemoteChoice::default() },
@@ -99,7 +99,7 @@ pub fn choice(global: &Global, token: Option<&Secret>, environment: Environment<
     Ok(Choice { remote: Some(complete(own, global, token, environment)), socket: None })
 }
 
-/// The context that this command line uses, if any.
+/// Returns the context that this command line uses, if any.
 pub fn context_in_use(global: &Global, environment: Environment<'_>) -> Result<Option<ContextInUse>, UserError> {
     match target(global, environment)? {
         Target::Context(context) => Ok(Some(context)),
@@ -107,7 +107,8 @@ pub fn context_in_use(global: &Global, environment: Environment<'_>) -> Result<O
     }
 }
 
-/// Refuses a token for the control socket. The socket gives wider rights, whatever the token, so the user would be misled.
+/// Rejects a token for the control socket. The socket grants broader permissions regardless of the token, which would
+/// mislead the user.
 fn refuse_token(token: Option<&Secret>) -> Result<(), UserError> {
     match token {
         None => Ok(()),
@@ -118,8 +119,8 @@ fn refuse_token(token: Option<&Secret>) -> Result<(), UserError> {
     }
 }
 
-/// Adds login, authority and server name: each from the command line, else from the context
-/// (`own`), else from the environment.
+/// Fills in the credentials, CA and server name. Each comes from the command line, the context (`own`) or the
+/// environment, in that order.
 fn complete(own: RemoteChoice, global: &Global, token: Option<&Secret>, environment: Environment<'_>) -> RemoteChoice {
     let (certificate, token) = match token {
         Some(token) => (None, Some(token.reveal().to_owned())),

@@ -1,4 +1,5 @@
-//! Connects an upgrade to this machine's systemd, daemon and terminal, and prints its result. `jaco_upgrade` decides every step.
+//! Connects an upgrade to this host's systemd, daemon and terminal, and prints its result. `jaco_upgrade` drives every
+//! step.
 
 use std::io;
 use std::process::Command;
@@ -51,7 +52,7 @@ impl Printable for Upgraded {
     }
 }
 
-/// The machine on which this program runs.
+/// The host that this process runs on.
 pub struct ThisMachine<'a>(pub &'a Invocation<'a>);
 
 impl Systemd for ThisMachine<'_> {

@@ -1,4 +1,4 @@
-//! Opens the archive of a volume, and refuses files of another kind before they can stop a service or replace its data.
+//! Opens a volume archive, and rejects other kinds of files before they can stop a service or replace its data.
 
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read};
@@ -7,10 +7,10 @@ use std::path::Path;
 use flate2::bufread::MultiGzDecoder;
 
 const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];
-/// Enough for the first entry of a cluster's backup.
+/// Enough to hold the first entry of a cluster backup.
 const BEGINNING_BYTES: u64 = 16 * 1024;
 
-/// The tar archive in a file, plain or gzipped; `-` is standard input.
+/// Opens a tar archive, optionally gzipped. `-` is standard input.
 pub fn open(path: &Path) -> io::Result<Box<dyn Read + Send>> {
     let input: Box<dyn Read + Send> =
         if path == Path::new("-") { Box::new(io::stdin()) } else { Box::new(File::open(path)?) };
@@ -25,14 +25,14 @@ pub fn open(path: &Path) -> io::Result<Box<dyn Read + Send>> {
     }
 }
 
-/// Why a file that begins with these bytes is not the archive of a volume.
+/// Returns why a file that starts with these bytes is not a volume archive, if it is not.
 fn objection(beginning: &[u8]) -> Option<&'static str> {
     let header = beginning.split_at_checked(size_of::<tar::Header>());
     let header = header.map(|(header, rest)| (tar::Header::from_byte_slice(header), rest));
     let Some((header, rest)) = header.filter(|(header, _)| header.cksum().is_ok()) else {
         return Some("this is no tar archive");
     };
-    // A volume may have a `meta.json` of its own, so the content decides.
+    // A volume may contain its own `meta.json`, so check the content too.
     let content = header.size().ok().and_then(|size| rest.get(..usize::try_from(size).ok()?));
     let meta = content.and_then(|content| serde_json::from_slice::<serde_json::Value>(content).ok());
     let is_of_cluster = *header.path_bytes() == *b"meta.json"

@@ -1,6 +1,7 @@
 //! Waits until a change has taken effect.
 //!
-//! The daemon judges the change. `judge` is pure and reads its judgement from one snapshot; `until_running` is the loop around it.
+//! The daemon determines the outcome of the change. The pure `judge` reads that outcome from one status snapshot, and
+//! `until_running` calls it in a loop.
 
 use std::time::Duration;
 
@@ -28,43 +29,43 @@ mod templates;
 
 pub use leaving::until_gone;
 
-/// A terminal is updated this often without a change: it shows the elapsed time and the
-/// progress of pulls, for which there are no events.
+/// The terminal refresh interval when nothing changes. The display shows elapsed time and image pull progress, which
+/// produce no events.
 const LIVE_TICK: Duration = Duration::from_secs(1);
 
-/// The change that is waited for.
+/// The change to wait for.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Target {
     pub deployment: String,
-    /// The revision that is to run.
+    /// The revision that should run.
     pub revision: u64,
-    /// The attempt that the change began.
+    /// The attempt that the change started.
     pub attempt: u64,
-    /// Log index of the change; an older snapshot says nothing about it.
+    /// The Raft index of the change. An older snapshot does not reflect it.
     pub index: u64,
 }
 
-/// What a snapshot says about a target.
+/// The state of a target according to one snapshot.
 #[derive(Debug, Clone, PartialEq)]
 enum WaitState {
-    /// Every replica runs. The notes name old containers that lost nodes still have.
+    /// All replicas are running. The notes list old containers that remain on unreachable nodes.
     Reached(Vec<String>),
-    /// The change is still under way.
+    /// The change is still in progress.
     Waiting,
-    /// The change has failed, and will not succeed by itself.
+    /// The change failed and will not succeed without intervention.
     Aborted(UserError),
-    /// Only with an older daemon: every replica runs, but the containers of these former ones are not removed yet.
+    /// Older daemons only: all replicas are running, but the containers of these former replicas are not removed yet.
     Leaving(Vec<Replica>),
-    /// Only with an older daemon: a judgement that counts once it has held for this long.
+    /// Older daemons only: a result that becomes final after it has held for this long.
     IfItLasts(Duration, Box<WaitState>),
 }
 
-/// Remembers since when a judgement has held. Each kind of judgement has a time of its own, which tells them apart.
+/// Tracks how long a provisional result has held. Each kind of result has a distinct duration, which identifies it.
 #[derive(Default)]
 struct Patience(Option<(Duration, Instant)>);
 
 impl Patience {
-    /// The judgement that counts now.
+    /// Returns the state that applies at `now`, finalizing a provisional result that has held long enough.
     fn settle(&mut self, state: WaitState, now: Instant) -> WaitState {
         let held = self.0.take();
         let WaitState::IfItLasts(time, judgement) = state else { return state };
@@ -74,9 +75,9 @@ impl Patience {
     }
 }
 
-/// Reads the daemon's judgement on the target from one snapshot.
+/// Reads the daemon's outcome for the target from one snapshot.
 fn judge(status: &StatusResponse, target: &Target) -> WaitState {
-    // A node without a majority does not know what has become of the change.
+    // A node without a quorum does not know the outcome of the change.
     if status.index < target.index || status.stale_ms.is_some() {
         return WaitState::Waiting;
     }
@@ -104,7 +105,7 @@ fn judge(status: &StatusResponse, target: &Target) -> WaitState {
     }
 }
 
-/// Describes the progress of each replica, job and rollout. Error: a state that this client does not know.
+/// Describes the progress of each replica, job and rollout. Fails on a state that this client does not know.
 fn steps(status: &StatusResponse, target: &Target) -> Result<Vec<Step>, UserError> {
     let mut replicas: Vec<&Replica> = status.replicas.iter().filter(|r| r.deployment == target.deployment).collect();
     replicas.sort_by(|a, b| natural(&a.id, &b.id));
@@ -115,7 +116,7 @@ fn steps(status: &StatusResponse, target: &Target) -> Result<Vec<Step>, UserErro
     Ok(steps)
 }
 
-/// Whether the node has checked a replica since the change, and its container matches the new revision.
+/// Returns whether the node has checked the replica since the change, and its container matches the new revision.
 fn is_new(replica: &Replica, target: &Target) -> bool {
     replica.spec_current && replica.attempt >= target.attempt
 }
@@ -181,7 +182,7 @@ fn step(wire: &Replica, target: &Target) -> Result<Step, UserError> {
     Ok(Step { id: wire.id.clone(), doing, measure, standing })
 }
 
-/// The dependencies that hold a replica back.
+/// Returns the dependencies that a replica is waiting for.
 fn waiting_for(replica: &Replica) -> Option<String> {
     if let Some(names) = replica.details.get("waiting_on") {
         return Some(names.clone());
@@ -190,10 +191,10 @@ fn waiting_for(replica: &Replica) -> Option<String> {
     (!names.is_empty()).then(|| names.join(", "))
 }
 
-/// Waits until the change has taken effect, and explains on standard error if it does not. Old
-/// containers on dead nodes are not waited for.
+/// Waits until the change has taken effect, and explains on standard error if it does not. Does not wait for old
+/// containers on dead nodes.
 ///
-/// Errors: `rollout_aborted`, `wait_timeout`, or whatever keeps the daemon from answering.
+/// Fails with `rollout_aborted`, `wait_timeout`, or any error from contacting the daemon.
 pub async fn until_running(
     client: &Client,
     target: &Target,
@@ -212,7 +213,7 @@ pub async fn until_running(
             return Err(timed_out(target, deadline, &steps(&last, target)?));
         };
         last = snapshot?;
-        // Without a terminal, the progress of a pull shows in the reminders and at the deadline.
+        // Without a terminal, pull progress appears in the reminders and in the timeout error.
         let is_pulling = last.replicas.iter().any(|replica| replica.state() == ReplicaState::Pulling.into());
         if show_job_logs(client, &last, target, &mut logs, progress).await || is_pulling {
             tick = Some(LIVE_TICK);
@@ -227,7 +228,7 @@ pub async fn until_running(
                 return started;
             }
             WaitState::Aborted(error) => {
-                // The failed container of an aborted rollout is gone, but its last output was kept.
+                // The failed container of an aborted rollout is gone, but its last output was saved.
                 let kept = rollout::failed(&last, target).map(|rollout| explain::outputs(&rollout.details, "  "));
                 progress.explain(&kept.map_or_else(|| explanation(&last), Ok)?);
                 return Err(error);
@@ -239,7 +240,7 @@ pub async fn until_running(
     }
 }
 
-/// Prints the new lines of the change's `pre_deploy` runs. Returns whether it has such runs.
+/// Prints the new log lines of the change's `pre_deploy` runs. Returns whether there are any such runs.
 async fn show_job_logs(
     client: &Client,
     status: &StatusResponse,
@@ -267,13 +268,13 @@ fn kept_files(status: &StatusResponse) -> String {
     kept.map(|(id, files)| one_line(&format!("Note: {id} keeps what it has changed: {files}")) + "\n").collect()
 }
 
-/// Explains why replicas of a snapshot do not run.
+/// Explains why replicas in a snapshot are not running.
 fn explanation(status: &StatusResponse) -> Result<String, UserError> {
     let replicas = status.replicas.iter().cloned().map(replica::Summary::try_from);
     Ok(explain::explain(&replicas.collect::<Result<Vec<_>, _>>()?, stderr_screen().as_ref()))
 }
 
-/// The error at the deadline. It says what each replica is still waiting for.
+/// Returns the timeout error, which lists what each replica is still waiting for.
 fn timed_out(target: &Target, deadline: Deadline, steps: &[Step]) -> UserError {
     let missing: Vec<&Step> = steps.iter().filter(|step| step.standing != Standing::Done).collect();
     let list = missing.iter().map(|step| format!("{} {}", step.id, step.text())).collect::<Vec<_>>().join("; ");
@@ -292,7 +293,7 @@ fn timed_out(target: &Target, deadline: Deadline, steps: &[Step]) -> UserError {
     missing.iter().fold(error, |error, step| error.with(&step.id, step.text()))
 }
 
-/// The outcome of the change after a wait. `None` when the error says nothing about the change itself.
+/// Returns the outcome of the change after a wait, or `None` if the error is unrelated to the change itself.
 pub fn outcome(result: &Result<(), UserError>) -> Option<Outcome> {
     match result {
         Ok(()) => Some(Outcome::Active),

@@ -1,4 +1,4 @@
-//! Defines the facts that `doctor` collects about a machine.
+//! Defines the facts that `doctor` collects about a host.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -12,35 +12,35 @@ pub struct Facts {
     pub engine: Engine,
     pub apparmor: AppArmor,
     pub cgroup: Cgroup,
-    /// Those of `memory` and `cpu` that the kernel lacks.
+    /// Which of the `memory` and `cpu` cgroup controllers the kernel lacks.
     pub missing_controllers: Vec<&'static str>,
     pub ports: Vec<Port>,
     pub addresses: Addresses,
     pub sync: Result<Sync, String>,
     pub clock: Clock,
     pub space: Result<Space, String>,
-    /// Whether `/dev/net/tun` is there.
+    /// Whether `/dev/net/tun` exists.
     pub tun: bool,
-    /// Whether `nft` is there.
+    /// Whether `nft` is installed.
     pub nft: bool,
-    /// Whether there is a `docker` that builds with BuildKit.
+    /// Whether a `docker` CLI with BuildKit support is installed.
     pub can_build: bool,
     pub installation: Installation,
 }
 
-/// Which of the parts that a package installs are there.
+/// Which parts of the JACO package are installed.
 #[derive(Debug, Clone)]
 pub struct Installation {
-    /// Whether `jacod` is beside this program or in the search path.
+    /// Whether `jacod` is next to this binary or in `PATH`.
     pub has_daemon: bool,
-    /// Whether systemd runs this machine.
+    /// Whether the host runs systemd.
     pub has_systemd: bool,
     pub missing_units: Vec<&'static str>,
-    /// Whether the user exists as whom the units run the daemon.
+    /// Whether the user that the units run the daemon as exists.
     pub has_user: bool,
     /// Whether systemd starts the daemon at boot.
     pub is_enabled: bool,
-    /// Whether the data directory is that of a cluster's node.
+    /// Whether the data directory belongs to a cluster node.
     pub is_member: bool,
 }
 
@@ -49,49 +49,49 @@ pub struct Installation {
 pub enum Engine {
     /// No socket at this path.
     NoSocket(PathBuf),
-    /// This user may not open the socket.
+    /// The current user lacks permission to open the socket.
     Denied(PathBuf),
-    /// The socket exists, but there is no valid answer; with the reason.
+    /// The socket exists but returned no valid response, for this reason.
     NoAnswer(PathBuf, String),
-    /// Podman imitates Docker.
+    /// Podman is emulating Docker.
     Podman,
-    /// Docker from the snap, which sees few paths of the host.
+    /// Docker from the snap package, which can access only a few host paths.
     Snap,
-    /// The engine answers.
+    /// Docker is responding.
     Answers { version: String, api: String, live_restore: LiveRestore },
 }
 
-/// Whether containers keep running while the engine restarts.
+/// Whether containers keep running while Docker restarts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LiveRestore {
     On,
     Off,
-    /// The engine is part of a Docker Swarm, which does not work with live restore.
+    /// Docker is in Swarm mode, which is incompatible with live restore.
     Swarm,
-    /// The engine did not report the setting.
+    /// Docker did not report the setting.
     Unknown,
 }
 
-/// The pool from which the subnets of containers are taken, and the other networks of this machine.
+/// The address pool for container subnets, and the other networks on this host.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Addresses {
-    /// `None` when the configuration's value is no network.
+    /// `None` if the configured value is not a valid network.
     pub pool: Option<Ipv4Net>,
-    /// Docker networks that are not JACO's, and the host's routes.
+    /// Docker networks that JACO does not own, and the host's routes.
     pub taken: Vec<Taken>,
 }
 
-/// A network that is already in use on this machine.
+/// A network that is already in use on this host.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Taken {
     pub network: Ipv4Net,
     pub by: User,
 }
 
-/// The user of a network.
+/// What uses a network.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum User {
-    /// A Docker network of this name.
+    /// A Docker network with this name.
     Docker(String),
     /// A route through this interface.
     Route(String),
@@ -100,22 +100,22 @@ pub enum User {
 /// The state of AppArmor.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct AppArmor {
-    /// The kernel enforces it.
+    /// Whether AppArmor is enabled in the kernel.
     pub in_kernel: bool,
-    /// `apparmor_parser` is there.
+    /// Whether `apparmor_parser` is installed.
     pub has_parser: bool,
 }
 
-/// How control groups are mounted.
+/// How cgroups are mounted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Cgroup {
-    /// Version 1 alone.
+    /// Only version 1.
     V1,
-    /// Version 2 alone.
+    /// Only version 2.
     V2,
-    /// Version 1 with a version 2 hierarchy beside it.
+    /// Version 1 alongside a version 2 hierarchy.
     Hybrid,
-    /// Not at all.
+    /// Not mounted.
     Absent,
 }
 
@@ -130,9 +130,9 @@ pub struct Config {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum FileState {
     Present,
-    /// The defaults are in force.
+    /// The file does not exist, so the defaults apply.
     Absent,
-    /// The daemon does not start with it, for this reason.
+    /// The daemon rejects the file, for this reason.
     Refused(String),
 }
 
@@ -147,7 +147,7 @@ pub enum Listener {
 }
 
 impl Listener {
-    /// Its key in the daemon's configuration.
+    /// Returns the listener's key in the daemon configuration.
     pub fn key(self) -> &'static str {
         match self {
             Listener::Http => "http_addr",
@@ -158,7 +158,7 @@ impl Listener {
         }
     }
 
-    /// Its purpose, for messages.
+    /// Returns the listener's purpose, for messages.
     pub fn purpose(self) -> &'static str {
         match self {
             Listener::Http => "HTTP ingress",
@@ -183,13 +183,13 @@ pub struct Port {
 pub enum Holder {
     /// The port is free.
     Nobody,
-    /// Processes of these names: one socket may be open in several.
+    /// Processes with these names. Several can share one socket.
     Processes(Vec<String>),
     /// An unknown process. Only root can see its name.
     Somebody,
 }
 
-/// The time that the disk needs to sync a write.
+/// The disk's fsync latency.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Sync {
     pub directory: PathBuf,
@@ -197,16 +197,16 @@ pub struct Sync {
     pub worst: Duration,
 }
 
-/// The system's clock.
+/// The system clock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Clock {
-    /// Whether a time service keeps the clock correct. `None` when that is unknown.
+    /// Whether a time service synchronizes the clock, or `None` if unknown.
     pub synchronized: Option<bool>,
-    /// Whether the clock shows a time before this program was built.
+    /// Whether the clock is earlier than this binary's build time.
     pub before_build: bool,
 }
 
-/// Space on the file system of the data directory.
+/// Disk space on the data directory's file system.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Space {
     pub directory: PathBuf,

@@ -1,6 +1,6 @@
-//! Collects the facts about the machine.
+//! Collects the facts about the host.
 //!
-//! Every step has a time limit and changes nothing. The sync measurement removes its file afterwards.
+//! Every step has a timeout and changes nothing. The fsync measurement removes its file afterward.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
@@ -18,11 +18,11 @@ use crate::{programs, systemd};
 
 const CGROUP_ROOT: &str = "/sys/fs/cgroup";
 
-/// Number of samples of the sync measurement, and the time after which it ends with fewer.
+/// The number of fsync samples, and the time after which the measurement stops early.
 const SAMPLES: usize = 32;
 const SYNC_LIMIT: Duration = Duration::from_secs(3);
 
-/// A record of the daemon's log is about this long, bytes.
+/// The approximate size of a record in the daemon's Raft log.
 const RECORD: usize = 1024;
 
 /// The units that a package installs.
@@ -37,18 +37,17 @@ const UNITS: [&str; 8] = [
     "jaco.socket",
 ];
 
-/// The directories in which an operator, the tarball and the packages put units.
+/// The directories where an operator, the tarball and the packages install units.
 const UNIT_DIRECTORIES: [&str; 3] = ["/etc/systemd/system", "/usr/local/lib/systemd/system", "/usr/lib/systemd/system"];
 
-/// The paths that are checked.
+/// The paths to check.
 #[derive(Debug, Clone)]
 pub struct Paths {
-    /// The daemon's configuration, which has the other paths.
+    /// The daemon's configuration file, which defines the other paths.
     pub config: PathBuf,
-    /// The data directory, in place of the configured one. If it does not exist yet, the
-    /// nearest directory above it is measured.
+    /// Overrides the configured data directory. If it does not exist yet, its nearest existing ancestor is measured.
     pub data_dir: Option<PathBuf>,
-    /// The engine's socket, in place of the configured one.
+    /// Overrides the configured Docker socket.
     pub docker_socket: Option<PathBuf>,
 }
 
@@ -96,12 +95,12 @@ async fn installation(data_dir: &Path) -> Installation {
     }
 }
 
-/// The directory itself or the nearest one above it that exists.
+/// Returns the directory itself, or its nearest existing ancestor.
 fn nearest(directory: &Path) -> PathBuf {
     directory.ancestors().find(|path| path.is_dir()).unwrap_or(Path::new("/")).to_owned()
 }
 
-/// Whether a program is in the search path, or in a directory of system programs that a user's search path may lack.
+/// Returns whether an executable is in `PATH`, or in an `sbin` directory that a user's `PATH` may lack.
 fn has_program(name: &str) -> bool {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let mut directories =
@@ -132,7 +131,7 @@ fn missing_controllers(root: &Path) -> Vec<&'static str> {
     ["memory", "cpu"].into_iter().filter(|name| !has(name)).collect()
 }
 
-/// Appends and syncs records as the daemon's log does.
+/// Measures fsync latency by appending and syncing records, as the daemon's Raft log does.
 fn measure_sync(directory: &Path) -> io::Result<Sync> {
     let path = directory.join(format!(".jaco-doctor-{}", std::process::id()));
     let file = OpenOptions::new().write(true).create_new(true).open(&path)?;
@@ -164,7 +163,7 @@ async fn clock() -> Clock {
     Clock { synchronized: synchronized().await, before_build: SystemTime::now() < built }
 }
 
-/// Before version 23 the program needs no plugin for BuildKit.
+/// Returns whether `docker` can build with BuildKit. Before version 23, it needs no plugin for that.
 async fn can_build() -> bool {
     let ask = async |arguments: &[&str]| {
         let mut command = Command::new("docker");
@@ -176,7 +175,7 @@ async fn can_build() -> bool {
     is_old || ask(&["buildx", "version"]).await.is_some()
 }
 
-/// Whether a time service keeps the clock correct, according to systemd.
+/// Returns whether the clock is synchronized, according to systemd.
 async fn synchronized() -> Option<bool> {
     let mut command = Command::new("timedatectl");
     command.args(["show", "--property=NTPSynchronized", "--value"]).kill_on_drop(true);

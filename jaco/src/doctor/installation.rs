@@ -1,11 +1,12 @@
-//! Checks that the parts which a package installs beside `jaco` are there. `cargo install` brings the programs alone. Pure.
+//! Checks that the parts that a package installs alongside `jaco` exist, without side effects. `cargo install` installs
+//! only the binaries.
 
 use super::facts::Installation;
 use super::report::{Check, Severity};
 
 const INSTALL: &str = "install JACO's package, or run `make install` in a clone of its repository";
 
-/// The checks of the daemon's program and of its service.
+/// Returns the checks for the daemon binary and its systemd service.
 pub fn checks(installation: &Installation) -> [Check; 2] {
     [daemon(installation), service(installation)]
 }
@@ -18,7 +19,7 @@ fn daemon(installation: &Installation) -> Check {
     if installation.has_daemon {
         return check("jacod", Severity::Ok, "jacod is there", None);
     }
-    // Only a warning, as a machine may be checked before the daemon is installed.
+    // Only a warning, because a host may be checked before the daemon is installed.
     check("jacod", Severity::Warning, "jacod is neither beside jaco nor in PATH", Some(INSTALL))
 }
 

@@ -1,4 +1,4 @@
-//! Finds the processes that listen on TCP ports, from the kernel's tables.
+//! Finds the processes that listen on TCP ports, using `/proc`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -6,10 +6,10 @@ use std::path::Path;
 
 use super::facts::{Holder, Listener, Port};
 
-/// State LISTEN in `/proc/net/tcp`.
+/// The LISTEN state in `/proc/net/tcp`.
 const LISTEN: &str = "0A";
 
-/// Finds the holders of these ports. Only root sees the names of other users' processes.
+/// Finds the processes that use these ports. Only root can see the names of other users' processes.
 pub fn holders(ports: &[(Listener, u16)]) -> Vec<Port> {
     let mut sockets: BTreeMap<u16, BTreeSet<u64>> = BTreeMap::new();
     for table in ["/proc/net/tcp", "/proc/net/tcp6"] {
@@ -27,7 +27,7 @@ pub fn holders(ports: &[(Listener, u16)]) -> Vec<Port> {
     ports.iter().map(|(listener, port)| Port { listener: *listener, number: *port, holder: holder(port) }).collect()
 }
 
-/// Port and inode of each listening socket in one table of the kernel.
+/// Returns the port and inode of each listening socket in one kernel table.
 fn listening(table: &str) -> Vec<(u16, u64)> {
     table.lines().skip(1).filter_map(listening_line).collect()
 }
@@ -42,8 +42,8 @@ fn listening_line(line: &str) -> Option<(u16, u64)> {
     Some((u16::from_str_radix(port, 16).ok()?, inode.parse().ok()?))
 }
 
-/// The names of all processes that have each of these sockets open. There may be several:
-/// systemd keeps sockets for its units.
+/// Returns, for each socket, the names of all processes that have it open. There may be several, because systemd holds
+/// sockets for its units.
 fn processes_with(wanted: &BTreeSet<u64>) -> BTreeMap<u64, BTreeSet<String>> {
     let mut found: BTreeMap<u64, BTreeSet<String>> = BTreeMap::new();
     for process in fs::read_dir("/proc").into_iter().flatten().flatten() {
@@ -86,7 +86,7 @@ mod tests {
     fn all_holders_of_a_port_are_found() {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let port = listener.local_addr().unwrap().port();
-        // A second process has the same socket open, as systemd has the sockets of its units.
+        // A second process has the same socket open, as systemd does for its units.
         let mut second = std::process::Command::new("sleep");
         let mut second =
             second.arg("60").stdin(std::os::fd::OwnedFd::from(listener.try_clone().unwrap())).spawn().unwrap();

@@ -1,4 +1,4 @@
-//! Turns the daemon's test of its network into checks. Pure.
+//! Turns the daemon's network test into check results, without side effects.
 
 use jaco_proto::v1::check_mesh_response::Device;
 use jaco_proto::v1::{CheckMeshResponse, MeshPath};
@@ -10,7 +10,8 @@ fn check(name: &str, result: Severity, details: impl Into<String>, fix: Option<S
     Check { name: name.to_owned(), result, details: details.into(), fix }
 }
 
-/// `has_device` tells whether this machine has `jaco0`. Without it and without an answer, the machine is no node yet.
+/// Returns the mesh checks. `has_device` is whether this host has `jaco0`. Without that device and without a response,
+/// the host is not a node yet.
 pub fn mesh_checks(answer: Result<CheckMeshResponse, UserError>, has_device: bool) -> Vec<Check> {
     let answer = match answer {
         Ok(answer) => answer,
@@ -23,7 +24,7 @@ pub fn mesh_checks(answer: Result<CheckMeshResponse, UserError>, has_device: boo
             return vec![check("mesh", Severity::Warning, "not tested: jacod does not answer", Some(fix))];
         }
     };
-    // Such a node has not begun to set up its network, so the other checks would mislead.
+    // An unconfirmed node has not started to set up its network, so the other checks would be misleading.
     if let Some(reason) = answer.problems.get("unconfirmed") {
         return vec![check("unconfirmed", Severity::Missing, "see below", Some(reason.clone()))];
     }

@@ -1,11 +1,11 @@
-//! Checks that no other network of this machine overlaps the pool for containers' addresses. Pure.
+//! Checks that no other network on this host overlaps the container address pool, without side effects.
 
 use ipnet::Ipv4Net;
 
 use super::facts::{Addresses, Config, Taken, User};
 use super::report::{Check, Severity};
 
-/// How many overlapping networks are named; the others are only counted.
+/// The maximum number of overlapping networks to list. The rest are only counted.
 const MAX_NAMES: usize = 5;
 
 pub fn check(addresses: &Addresses, config: &Config) -> Check {
@@ -35,8 +35,8 @@ pub fn check(addresses: &Addresses, config: &Config) -> Check {
     Check { name, result: Severity::Warning, details: format!("{pool} is also used by {listed}"), fix: Some(fix) }
 }
 
-/// Leaves out the routes of Docker's and JACO's networks. Docker's networks are listed by name anyway, and JACO's belong
-/// in the pool.
+/// Skips the routes of Docker and JACO networks. Docker networks are already listed by name, and JACO's belong in the
+/// pool.
 fn foreign(taken: &[Taken]) -> impl Iterator<Item = &Taken> {
     taken.iter().filter(|taken| match &taken.by {
         User::Docker(_) => true,
@@ -55,7 +55,7 @@ fn overlap(left: Ipv4Net, right: Ipv4Net) -> bool {
     left.contains(&right.network()) || right.contains(&left.network())
 }
 
-/// A /16 that nothing on this machine uses; 10.243 is the mesh's.
+/// Returns a /16 network that is unused on this host. 10.243 is reserved for the mesh.
 fn free_pool(taken: &[Taken]) -> Option<Ipv4Net> {
     let candidates = (244..=255).chain(128..=242).map(|second| [10, second]);
     let candidates = candidates.chain((16..=31).rev().map(|second| [172, second]));

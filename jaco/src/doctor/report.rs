@@ -10,9 +10,9 @@ use crate::table::Table;
 #[serde(rename_all = "snake_case")]
 pub enum Severity {
     Ok,
-    /// A node works without it, but not as well, or not with all features.
+    /// A node works, but is degraded or lacks some features.
     Warning,
-    /// A node does not work without it.
+    /// A node cannot work until this is fixed.
     Missing,
 }
 
@@ -40,7 +40,7 @@ pub struct Check {
 /// All checks.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Report {
-    /// Nothing essential is missing.
+    /// Whether all requirements are met.
     pub healthy: bool,
     pub checks: Vec<Check>,
 }

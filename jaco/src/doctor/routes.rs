@@ -1,4 +1,4 @@
-//! Reads the host's IPv4 routes from the kernel's table.
+//! Reads the host's IPv4 routes from the kernel routing table.
 
 use std::net::Ipv4Addr;
 
@@ -8,10 +8,10 @@ use super::facts::{Taken, User};
 
 /// The flag of a route that is up.
 const UP: u32 = 1;
-/// The flag of a route that refuses its packets. JACO has one for its pool.
+/// The flag of a route that rejects packets. JACO installs one for its address pool.
 const REJECT: u32 = 0x200;
 
-/// All routes but the default route, which covers every address and so occupies none.
+/// Returns all routes except the default route, which covers every address and so reserves none.
 pub fn routes() -> Vec<Taken> {
     parse(&std::fs::read_to_string("/proc/net/route").unwrap_or_default())
 }
@@ -26,7 +26,7 @@ fn parse_line(line: &str) -> Option<Taken> {
     if u32::from_str_radix(flags, 16).ok()? & (UP | REJECT) != UP {
         return None;
     }
-    // In the byte order of the machine.
+    // Addresses are in host byte order.
     let address = |text: &str| u32::from_str_radix(text, 16).ok().map(|number| Ipv4Addr::from(number.to_ne_bytes()));
     let network = Ipv4Net::with_netmask(address(destination)?, address(mask)?).ok()?;
     Some(Taken { network, by: User::Route(interface.to_owned()) })

@@ -1,4 +1,4 @@
-//! Has the cluster build the images that an apply needs, and shows the progress.
+//! Runs the image builds that an apply needs, and shows their progress.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read};
@@ -25,7 +25,7 @@ use crate::terminal::write_stderr_verbatim;
 use crate::text::{one_line, only_colours};
 
 const PIECE_BYTES: usize = 256 * 1024;
-/// With the longest paths and targets, so many entries still fit into one message.
+/// This many entries fit in one message, even with the longest paths and link targets.
 const LISTED_AT_ONCE: usize = 100;
 /// Timeout for starting a build. The node limits the duration of the build itself.
 const CALL: Duration = Duration::from_secs(30);
@@ -37,24 +37,24 @@ pub enum BuildPlace {
     Local,
 }
 
-/// The files of a project's builds.
+/// The inputs of a project's builds.
 pub struct Builds {
     texts: Texts,
     choices: BuildChoices,
     place: BuildPlace,
-    /// By service.
+    /// Keyed by service name.
     contexts: BTreeMap<String, BuildFiles>,
 }
 
-/// An image that this apply has built.
+/// An image that this apply built.
 struct Finished {
     ticket: BuildTicket,
-    /// With `--build=local`, its tag on this machine, which later builds may need.
+    /// With `--build=local`, the image's local tag, which later builds may need.
     local: Option<Built>,
 }
 
 impl Builds {
-    /// Reads the contexts. With the value of `--build`, also those of services that have an `image`.
+    /// Reads the build contexts. If `--build` was passed, this includes services that also have an `image`.
     pub async fn read(
         texts: Texts,
         asked: Option<BuildPlace>,
@@ -75,7 +75,7 @@ impl Builds {
         Ok(builds)
     }
 
-    /// What the apply says of each build.
+    /// Returns the description of each build for the apply request.
     pub fn inputs(&self) -> BTreeMap<String, BuildInput> {
         let input = |files: &BuildFiles| BuildInput {
             context_digest: files.digest(),
@@ -109,7 +109,7 @@ impl Builds {
         {
             invocation.note(&format!("{service} keeps its image; `--build` fetches its URL again"));
         }
-        // By fingerprint.
+        // Keyed by fingerprint.
         let mut finished = BTreeMap::new();
         for needed in builds {
             let all = one_line(&needed.services.join(", "));
@@ -128,7 +128,7 @@ impl Builds {
         Ok(())
     }
 
-    /// The services that are built, each with a base whose own build runs only on request.
+    /// Returns each built service paired with any base service that is built only on request.
     fn bases_not_built(&self) -> BTreeSet<(&str, &str)> {
         let mut pairs = BTreeSet::new();
         for (service, files) in &self.contexts {
@@ -146,7 +146,8 @@ impl Builds {
         pairs
     }
 
-    /// A cluster with an older node takes every base image from its registry.
+    /// Warns if a locally built base image is ignored. A cluster with an older node pulls every base image from its
+    /// registry.
     fn warn_of_ignored_bases(&self, needed: &NeededBuild, invocation: &Invocation<'_>) {
         let Some((service, files)) = needed.services.first().and_then(|name| self.contexts.get_key_value(name)) else {
             return;
@@ -184,7 +185,7 @@ impl Builds {
             let bases = needed.bases.iter().map(|(name, fingerprint)| Some((name.clone(), tag(fingerprint)?)));
             let bases: BTreeMap<_, _> = bases.collect::<Option<_>>().ok_or_else(unknown)?;
             let (mut build, files, mut pull) = ((**build).clone(), files.clone(), request.pull);
-            // With `--pull`, Docker would look for those tags in a registry too.
+            // With `--pull`, Docker would try to pull those local tags from a registry too.
             if !bases.is_empty() && (pull || build.pull) {
                 invocation.warn(&format!(
                     "{all} uses an image that was built here, so its other base images are not pulled again"
@@ -218,7 +219,8 @@ impl Builds {
     }
 }
 
-/// Answers the events of a build until it ends. They are read while a thread sends, since a node that has failed takes no more.
+/// Handles a build's events until it finishes. Events are read while a separate thread sends, because a node whose
+/// build has failed stops reading.
 async fn follow(
     mut events: Events<BuildEvent>,
     (input, all_files): (mpsc::Sender<BuildRequest>, &BuildFiles),
@@ -261,7 +263,7 @@ async fn follow(
     }
 }
 
-/// Blocks. When the node takes no more, its answer tells why.
+/// Sends a message, blocking if necessary. If the node stops reading, its response explains why.
 fn send(input: &mpsc::Sender<BuildRequest>, message: Message) -> bool {
     input.blocking_send(BuildRequest { message: Some(message) }).is_ok()
 }
@@ -294,7 +296,7 @@ fn send_files(context: &Context, files: &[ContextEntry], input: &mpsc::Sender<Bu
     Ok(())
 }
 
-/// Names the services in the error. With `--quiet` it prints the last output, which was not shown.
+/// Adds the service names to the error. With `--quiet`, also prints the last build output, which was not shown.
 fn failure(error: UserError, all: &str, invocation: &Invocation<'_>) -> UserError {
     if invocation.is_quiet()
         && invocation.speaks_text()

@@ -1,4 +1,5 @@
-//! Compares the files with what the cluster has of them: which reading the deployment has, and which notes its user has seen.
+//! Compares the project files with the active revision, to find the deployment's parsing mode and the notes that the
+//! user has already seen.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -16,10 +17,11 @@ use super::project::Selection;
 use crate::invocation::Invocation;
 use crate::view::remark::Remark;
 
-/// Deadline of a look at a deployment, as for the apply itself.
+/// Timeout for fetching a deployment, the same as for the apply itself.
 const CALL: Duration = Duration::from_secs(30);
 
-/// The files in the way of docker compose or in the chosen one, and in the earlier way if that gives another result.
+/// The files parsed in the Compose or the explicitly chosen mode, and also in the earlier mode if that gives a
+/// different result.
 pub struct Candidates {
     first: Manifest,
     earlier: Option<Manifest>,
@@ -28,13 +30,13 @@ pub struct Candidates {
 /// The candidate to apply.
 pub struct Choice {
     pub manifest: Manifest,
-    /// The findings of the active revision; `None` for a new deployment.
+    /// The findings of the active revision, or `None` for a new deployment.
     seen: Option<BTreeSet<Finding>>,
-    /// The paths of the project that the active revision mounts, and that were not missing then.
+    /// The project paths that the active revision mounts and that existed when it was applied.
     pub filled: BTreeSet<String>,
 }
 
-/// A note by its feature and its field.
+/// Identifies a note by its feature and field.
 type Finding = (Option<String>, Option<String>);
 
 fn sent(manifest: &Manifest) -> Option<(&str, &str)> {
@@ -50,17 +52,17 @@ impl Candidates {
         Candidates { earlier: earlier.filter(|earlier| sent(earlier) != sent(&first)), first }
     }
 
-    /// Whether no reading accepts the files.
+    /// Returns whether the files are invalid in every parsing mode.
     pub fn are_refused(&self) -> bool {
         self.first.texts.is_none() && self.earlier.is_none()
     }
 
-    /// The choice without a look at the cluster.
+    /// Returns the choice to use when the cluster cannot be queried.
     pub fn unasked(self) -> Choice {
         Choice { manifest: self.first, seen: None, filled: BTreeSet::new() }
     }
 
-    /// The active revisions under the names of the two readings.
+    /// Fetches the active revision for the deployment name of each parsing mode.
     pub async fn look_up(
         &self,
         client: &Client,
@@ -77,7 +79,7 @@ impl Candidates {
         let is_denied = |error: &UserError| error.code == ErrorCode::PermissionDenied;
         match (active(Some(&self.first)).await, active(self.earlier.as_ref()).await) {
             (Ok(None), Err(error)) if is_denied(&error) => Err(self.hidden_earlier()),
-            // The apply itself says why a token may not make a deployment.
+            // The apply itself reports why a token may not create a deployment.
             (first, earlier) => {
                 let visible = |found: Result<_, UserError>| match found {
                     Err(error) if is_denied(&error) => Ok(None),
@@ -88,7 +90,8 @@ impl Candidates {
         }
     }
 
-    /// A new deployment would start without the data of one that has the earlier name.
+    /// Returns the error for a token that cannot see the earlier name. A new deployment would start without the data of
+    /// an existing one with that name.
     fn hidden_earlier(&self) -> UserError {
         let name =
             |manifest: Option<&Manifest>| manifest.and_then(|manifest| manifest.name.clone()).unwrap_or_default();
@@ -101,7 +104,8 @@ impl Candidates {
         UserError::new(ErrorCode::PermissionDenied, text).with("deployment", earlier)
     }
 
-    /// Keeps the earlier reading for a deployment that has it. The text of any other gets the mark of its reading.
+    /// Keeps the earlier parsing mode for a deployment that uses it. For any other deployment, adds the parsing mode
+    /// marker to the compose text.
     pub fn choose(self, [active, of_earlier]: [Option<GetDeploymentResponse>; 2]) -> Choice {
         let reading_of = |active: &Option<GetDeploymentResponse>| {
             active.as_ref().map(|active| Reading::of_text(&active.compose_yaml))
@@ -117,7 +121,7 @@ impl Candidates {
                 filled: filled_paths(of_earlier.as_ref()),
             };
         }
-        // The text of an earlier deployment stays as it is while both readings agree.
+        // Leave the text of an earlier-mode deployment unchanged as long as both modes agree.
         let is_chosen = manifest.is_chosen;
         if let Some(texts) = manifest.texts.as_mut().filter(|texts| texts.reading == Reading::Compose)
             && (differs || is_chosen || reading_of(&active) != Some(Reading::Earlier))
@@ -150,7 +154,7 @@ fn findings(active: &GetDeploymentResponse) -> BTreeSet<Finding> {
 
 fn filled_paths(active: Option<&GetDeploymentResponse>) -> BTreeSet<String> {
     let Some(text) = active.map(|active| &active.compose_yaml) else { return BTreeSet::new() };
-    // Hidden values may keep the text from being resolved, so its mounts are read directly.
+    // Redacted values may prevent the text from resolving, so read its mounts directly.
     let Ok(compose) = load("compose.yaml", text.as_bytes(), Budget::default()) else { return BTreeSet::new() };
     let services = compose.get("services").map(Node::entries).unwrap_or_default().iter();
     let mounts = services.filter_map(|service| service.value.get("volumes")?.as_list()).flatten();
@@ -159,7 +163,7 @@ fn filled_paths(active: Option<&GetDeploymentResponse>) -> BTreeSet<String> {
 }
 
 impl Choice {
-    /// These remarks without the notes that the last apply has printed. A warning is repeated.
+    /// Filters out the notes that the previous apply already printed. Warnings are always repeated.
     pub fn unseen(&self, remarks: &[Remark]) -> Vec<Remark> {
         let is_seen = |remark: &Remark| {
             let (Some(seen), "note") = (&self.seen, remark.severity) else { return false };
@@ -168,7 +172,7 @@ impl Choice {
                 None if remark.details.contains_key("variable") => {
                     seen.iter().any(|(feature, _)| feature.as_deref() == Some("environment.unset"))
                 }
-                // It says which files are read.
+                // This note lists the files that are read.
                 None => remark.details.is_empty() || remark.details.contains_key("informs"),
             }
         };

@@ -1,4 +1,5 @@
-//! Builds an image with this machine's Docker, from the same files that a node would get. Everything here blocks.
+//! Builds an image with the local Docker daemon, from the same files that a node would receive. All functions here
+//! block.
 
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
@@ -13,30 +14,30 @@ use jaco_types::{ADDED_DOCKERFILE, BuildContext, BuildSpec, ContextContent, Dock
 
 use super::saved_image::no_docker;
 
-/// What Docker builds.
+/// The inputs of a local Docker build.
 pub struct LocalBuild {
     pub build: BuildSpec,
     pub files: BuildFiles,
-    /// The tags of the images of other services that it needs, by their names in the Dockerfile.
+    /// The tags of other services' images that this build needs, keyed by their names in the Dockerfile.
     pub bases: BTreeMap<String, String>,
-    /// The values of the secrets, by their ids.
+    /// Build secret values, keyed by ID.
     pub secrets: BTreeMap<String, Vec<u8>>,
-    /// That of the nodes.
+    /// The architecture of the nodes.
     pub architecture: String,
-    /// Base images are looked up again.
+    /// Whether to pull newer base images.
     pub pull: bool,
-    /// Docker prints nothing unless it fails.
+    /// Whether Docker prints output only on failure.
     pub is_quiet: bool,
 }
 
-/// An image under a tag that nobody else uses. The tag goes when this is dropped, and Docker's cache keeps the steps.
+/// An image with a unique temporary tag. The tag is removed on drop, but the steps stay in Docker's build cache.
 pub struct Built {
     pub tag: String,
 }
 
 impl Drop for Built {
     fn drop(&mut self) {
-        // A build that has failed has no tag.
+        // Ignore errors, because a failed build has no tag.
         drop(Command::new("docker").args(["image", "rm", &self.tag]).stdin(Stdio::null()).output());
     }
 }
@@ -54,7 +55,7 @@ impl LocalBuild {
         let mut docker = Command::new("docker");
         docker.args(self.arguments(&built.tag, &contexts)).stdin(Stdio::piped());
         docker.stdout(if self.is_quiet { Stdio::null() } else { io::stderr().into() });
-        // An attestation has the time in it, so the same build would give another image.
+        // Attestations include a timestamp, so identical builds would produce different images.
         docker.env("DOCKER_BUILDKIT", "1").env("BUILDX_NO_DEFAULT_ATTESTATIONS", "1");
         for (index, value) in self.secrets.values().enumerate() {
             docker.env(secret_variable(index), OsStr::from_bytes(value));
@@ -63,7 +64,7 @@ impl LocalBuild {
         let fed =
             self.files.context.as_ref().zip(child.stdin.take()).map(|(context, input)| write_archive(context, input));
         let status = child.wait().map_err(|error| no_docker(&error))?;
-        // Docker reports why it has stopped reading.
+        // On a broken pipe, Docker itself reports why it stopped reading.
         if let Some(Err(error)) = fed
             && error.kind() != io::ErrorKind::BrokenPipe
         {
@@ -78,7 +79,7 @@ impl LocalBuild {
         Ok(built)
     }
 
-    /// The values of `--build-context`. Docker gets a copy of each directory, without the files of secrets.
+    /// Returns the `--build-context` values. Docker receives a copy of each directory, without secret files.
     fn named_contexts(&self, copies: &Path) -> io::Result<BTreeMap<String, String>> {
         let images = self.bases.iter().map(|(name, tag)| (name.clone(), format!("docker-image://{tag}")));
         let mut contexts = BTreeMap::from_iter(images);

@@ -1,4 +1,4 @@
-//! Reads and checks the user's files, for `apply` and `validate`.
+//! Reads and validates the project files for `apply` and `validate`.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -17,13 +17,13 @@ use crate::view::remark::Remark;
 /// The result of reading the files.
 #[derive(Default)]
 pub struct Manifest {
-    /// Whether a flag or a key has chosen the way to read.
+    /// Whether a flag or a key selected the parsing mode explicitly.
     pub is_chosen: bool,
-    /// The deployment's name, as far as it is known; also when there are errors.
+    /// The deployment name, if known. It can be set even if there are errors.
     pub name: Option<String>,
-    /// The variables that the files use, and to which the shell gives another value.
+    /// The variables that the files use and that have a different value in the shell.
     passed_over: Vec<String>,
-    /// The texts to send; `None` when there are errors.
+    /// The texts to send, or `None` if there are errors.
     pub texts: Option<Texts>,
     /// The errors, in the order in which they were found.
     pub errors: Vec<UserError>,
@@ -31,26 +31,26 @@ pub struct Manifest {
     pub remarks: Vec<Remark>,
 }
 
-/// The files as they are sent to the daemon: they refer to no other file and to no variable.
+/// The files as they are sent to the daemon, with no references to other files or variables.
 pub struct Texts {
     pub jaco_yaml: String,
     pub compose_yaml: String,
-    /// The way in which the files were read.
+    /// The parsing mode that was used.
     pub reading: jaco_manifest::Reading,
-    /// Their meaning; `None` for a compose file that is checked alone.
+    /// The resolved spec, or `None` for a compose file that is validated on its own.
     pub spec: Option<jaco_types::DeploymentSpec>,
-    /// The folder at which the project's paths begin.
+    /// The project directory, which relative paths resolve against.
     pub directory: String,
-    /// The variables, from which secrets may take their values.
+    /// The variables that secrets can take their values from.
     pub variables: jaco_manifest::interpolate::Variables,
-    /// For a preview: the original's files of variables and secrets.
+    /// For a preview, the original deployment's env files and secret files.
     withheld: Option<BTreeSet<PathBuf>>,
-    /// For a preview that gets only the files that git tracks.
+    /// Set for a preview that is restricted to the files that git tracks.
     branch: Option<Branch>,
 }
 
 impl Texts {
-    /// `None` for a compose file that is checked alone.
+    /// Returns the project, or `None` for a compose file that is validated on its own.
     pub fn project(&self) -> Option<jaco_project::Project<'_>> {
         let directory = Path::new(&self.directory);
         let (withheld, branch) = (self.withheld.as_ref(), self.branch.as_ref());
@@ -64,7 +64,7 @@ impl Texts {
     }
 }
 
-/// Finds, reads and checks the files.
+/// Finds, reads and validates the files.
 pub fn read(selection: &Selection, environment: Environment<'_>) -> Manifest {
     let project = match find(selection, environment) {
         Ok(project) => project,
@@ -77,22 +77,22 @@ pub fn read(selection: &Selection, environment: Environment<'_>) -> Manifest {
         return read(&chosen, environment);
     }
     let is_on = |word: String| jaco_manifest::reading::parse_bool(&word) == Some(true);
-    // A preview's files may be a stranger's, and the shell of CI has its token.
+    // A preview's files may be untrusted, and the CI environment contains its token.
     let is_asked_by_file = !selection.is_preview && project.setting("shell_variables").is_some_and(is_on);
     let shell_wins = selection.shell_variables || is_asked_by_file;
     let mut manifest = check_project(&project.files, &project.request, selection, environment);
     if shell_wins && !manifest.passed_over.is_empty() {
-        // The values may change the deployment's name, and make the files ask for further variables.
+        // The values may change the deployment name, and may cause the files to reference more variables.
         return read(&selection.with_shell_values(&manifest.passed_over, environment), environment);
     }
     (manifest.is_chosen, manifest.name) = (selection.reading.is_some(), project.request.project_name);
     manifest.remarks.splice(0..0, project.warning.map(|message| Remark::plain("warning", message)));
-    // These notes are about the choice of files and not about their content, so `--strict` does not make them errors.
+    // These notes are about which files were selected, not their content, so `--strict` does not turn them into errors.
     manifest.remarks.splice(0..0, project.notes.into_iter().map(|message| Remark::plain("note", message)));
     manifest
 }
 
-/// The name that docker compose would give the project; empty if it would find none.
+/// Returns the name that Docker Compose would give the project, or an empty string if it would find none.
 pub fn compose_project(texts: &Texts, environment: Environment<'_>) -> String {
     let compose = load("compose.yaml", texts.compose_yaml.as_bytes(), Budget::default()).ok();
     let of_file = || Some(compose.as_ref()?.get("name")?.as_str()?.to_owned());
@@ -101,7 +101,8 @@ pub fn compose_project(texts: &Texts, environment: Environment<'_>) -> String {
     of_variable.or_else(of_file).or_else(|| folders_name(&texts.directory).ok()).unwrap_or_default()
 }
 
-/// What docker compose may have noted as the project's folder. It keeps the links through which its shell has come there.
+/// Returns the paths that Docker Compose may have recorded as the project directory. Compose does not resolve symlinks
+/// in the shell's working directory.
 pub fn compose_folders(texts: &Texts, environment: Environment<'_>) -> Vec<String> {
     let Ok(real) = Path::new(".").join(&texts.directory).canonicalize() else { return Vec::new() };
     let typed = environment("PWD").map(|current| Path::new(&current).join(&texts.directory));
@@ -110,7 +111,7 @@ pub fn compose_folders(texts: &Texts, environment: Environment<'_>) -> Vec<Strin
     [real].into_iter().chain(typed).map(|folder| folder.to_string_lossy().into_owned()).collect()
 }
 
-/// Checks compose files alone, without a `jaco.yaml` and without a name for the deployment.
+/// Validates compose files on their own, without a `jaco.yaml` or a deployment name.
 pub fn read_compose(selection: &Selection, environment: Environment<'_>) -> Manifest {
     match selection.request(environment) {
         Ok(request) => {
@@ -125,7 +126,7 @@ pub fn read_compose(selection: &Selection, environment: Environment<'_>) -> Mani
     }
 }
 
-/// Reads and checks a project. With `--strict`, notes and warnings are errors.
+/// Reads and validates a project. With `--strict`, notes and warnings are errors.
 fn check_project(
     files: &dyn Files,
     request: &ProjectRequest,

@@ -1,4 +1,4 @@
-//! Has the paths of a project surveyed by the flags of the command line, and turns what is found into messages and text.
+//! Scans the project's paths according to the command-line flags, and converts the results to API messages and text.
 
 use clap::{Args, ValueHint};
 use jaco_project::{Becomes, Choices, Found, LocalMounts, Planned, Survey};
@@ -7,30 +7,31 @@ use jaco_types::{ErrorCode, UserError, size_text};
 
 use super::manifest::Texts;
 
-/// The arguments about the paths of the project.
+/// Flags for project paths.
 #[derive(Debug, Clone, Default, Args)]
 pub struct PathChoices {
-    /// Copy this directory of live data to the cluster, once.
+    /// Copy this directory's live data to the cluster once.
     #[arg(long, value_name = "PATH", value_hint = ValueHint::DirPath)]
     copy_data: Vec<String>,
-    /// Leave this directory's data behind; deletes nothing.
+    /// Do not copy this directory's data; nothing is deleted.
     #[arg(long, value_name = "PATH", value_hint = ValueHint::DirPath)]
     empty_data: Vec<String>,
-    /// Update this written directory from the project, file by file.
+    /// Merge the project's files into this writable directory.
     #[arg(long, value_name = "PATH", value_hint = ValueHint::DirPath)]
     merge_files: Vec<String>,
-    /// Leave this written directory in the cluster as it is.
+    /// Keep the cluster's version of this writable directory.
     #[arg(long, value_name = "PATH", value_hint = ValueHint::DirPath)]
     keep_files: Vec<String>,
-    /// Also send files from outside of the project.
+    /// Allow uploading files from outside the project.
     #[arg(long)]
     pub allow_outside: bool,
-    /// Limit of all project files together [default: 64].
+    /// Total size limit for project files [default: 64].
     #[arg(long, value_name = "MIB")]
     files_limit: Option<u32>,
 }
 
-/// Blocks while it reads the files. A compose file that is checked alone has no spec, and so no paths.
+/// Scans the project's paths, blocking while it reads the files. A compose file that is validated on its own has no
+/// spec, and therefore no paths.
 pub fn survey(texts: &Texts, flags: PathChoices, local_mounts: fn() -> LocalMounts) -> Survey {
     let Some(project) = texts.project() else { return Survey::default() };
     let PathChoices { copy_data, empty_data, merge_files, keep_files, allow_outside, files_limit } = flags;
@@ -39,12 +40,12 @@ pub fn survey(texts: &Texts, flags: PathChoices, local_mounts: fn() -> LocalMoun
     jaco_project::survey(project, &choices, local_mounts)
 }
 
-/// The finding about a read-only directory that does not exist.
+/// Returns the error for a read-only directory that does not exist.
 pub fn missing(path: &str, consequence: &str) -> UserError {
     UserError::new(ErrorCode::ProjectFileInvalid, format!("{path}: it does not exist{consequence}")).with("path", path)
 }
 
-/// The consequence for a new mount.
+/// The `consequence` text for a new mount.
 pub const MOUNTED_EMPTY: &str = ", so an empty directory is mounted";
 
 pub fn to_wire(found: Found) -> project_path::Found {
@@ -60,7 +61,7 @@ pub fn to_wire(found: Found) -> project_path::Found {
     }
 }
 
-/// A path, and what it becomes.
+/// Returns a path and a description of how it will be mounted.
 pub fn described(planned: &Planned) -> (String, String) {
     let becomes = match &planned.becomes {
         Becomes::Sealed(key) => format!("sealed as {key}"),

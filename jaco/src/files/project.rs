@@ -1,4 +1,4 @@
-//! Finds the files of a deployment: a `jaco.yaml`, compose files alone, or the files in a folder.
+//! Finds the files of a deployment: a `jaco.yaml`, compose files on their own, or the files in a directory.
 
 mod kind;
 mod naming;
@@ -20,7 +20,7 @@ pub use self::selection::Selection;
 use self::source::Source;
 use crate::global::Environment;
 
-/// The names that a `jaco.yaml` can have. If both files exist, the first one is used.
+/// The accepted names for `jaco.yaml`. If both files exist, the first one is used.
 const JACO_NAMES: [&str; 2] = ["jaco.yaml", "jaco.yml"];
 
 /// The files of a deployment.
@@ -28,18 +28,19 @@ const JACO_NAMES: [&str; 2] = ["jaco.yaml", "jaco.yml"];
 pub struct Project {
     /// What to read.
     pub request: ProjectRequest,
-    /// The disk, with a generated `jaco.yaml` if there is none.
+    /// The file system, with a generated `jaco.yaml` if there is none.
     pub files: Source,
-    /// Notes for the user about the choice of files.
+    /// Notes for the user about which files were selected.
     pub notes: Vec<String>,
-    /// Says that the files are not those of the current folder.
+    /// A warning if the files are not from the current directory.
     pub warning: Option<String>,
 }
 
-/// Finds the files that the command line refers to, and tells `jaco.yaml` from compose files. Nothing else is checked here.
+/// Finds the files that the command line refers to, and distinguishes `jaco.yaml` from compose files. It validates
+/// nothing else.
 ///
-/// Errors: `validation_failed` when there is nothing to read, for other kinds of files, and for the files of two deployments. With
-/// `-p`, also the first error of a `jaco.yaml` that cannot be parsed.
+/// Fails with `validation_failed` if there is nothing to read, if a file is of another kind, or if the files belong to
+/// two deployments. With `-p`, also fails with the first error of a `jaco.yaml` that cannot be parsed.
 pub fn find(selection: &Selection, environment: Environment<'_>) -> Result<Project, UserError> {
     let mut folder = None;
     let mut jaco = None;
@@ -101,11 +102,13 @@ pub fn find(selection: &Selection, environment: Environment<'_>) -> Result<Proje
 }
 
 impl Selection {
-    /// The same files, read for the preview with this label. `None` if no name of the original can be read from them.
+    /// Returns the same selection for the preview with this label, or `None` if the files do not name the original
+    /// deployment.
     ///
-    /// Errors: those of [`find`]; `validation_failed` for the label.
+    /// Fails with the errors of [`find`], or with `validation_failed` for an invalid label.
     pub fn for_preview(&self, label: &str, environment: Environment<'_>) -> Result<Option<Selection>, UserError> {
-        // The original's name may come from a variable. Files that are refused as its own may still be right for a preview.
+        // The original's name may come from a variable. Files that are invalid for the original may still be valid for
+        // a preview.
         let mut as_preview = self.as_preview();
         let mut name = find(self, environment)?.request.project_name;
         if name.is_none() {
@@ -118,14 +121,14 @@ impl Selection {
 }
 
 impl Project {
-    /// The value of a top-level key of its `jaco.yaml`, unchecked.
+    /// Returns the unvalidated value of a top-level key in the project's `jaco.yaml`.
     pub fn setting(&self, key: &str) -> Option<String> {
         let path = self.request.jaco_path.as_ref()?;
         Some(load(path, &self.files.read(path).ok()?, Budget::default()).ok()?.get(key)?.as_str()?.to_owned())
     }
 }
 
-/// Whether a folder has files with default names, or `COMPOSE_FILE` may name some.
+/// Returns whether a directory has files with the default names, or `COMPOSE_FILE` may name some.
 fn has_project(directory: &str, request: &ProjectRequest) -> bool {
     const NAME: &str = "COMPOSE_FILE";
     let mut files = request.env_files.iter().cloned().chain([join(directory, ".env")]);
@@ -136,22 +139,22 @@ fn has_project(directory: &str, request: &ProjectRequest) -> bool {
         || files.any(names_files)
 }
 
-/// The nearest folder above this one with a project, as docker compose looks for it.
+/// Returns the nearest parent directory that contains a project, as Docker Compose does.
 fn project_above() -> Option<String> {
     let levels = std::env::current_dir().ok()?.components().count();
     (1..levels).map(|up| vec![".."; up].join("/")).find(|folder| has_project(folder, &ProjectRequest::default()))
 }
 
-/// The deployment that the files in the current folder describe, if there is one.
+/// Returns the deployment that the files in the current directory define, if any.
 pub fn deployment_here() -> Option<String> {
     let name = find(&Selection::default(), &|_| None).ok()?.setting("deployment")?;
     DeploymentName::new(name).ok().map(|name| name.to_string())
 }
 
-/// Finds the `jaco.yaml` of a folder. It is also used when the user names only a compose file beside it:
-/// without it the deployment would lose its routes.
+/// Finds the `jaco.yaml` in a directory. It is used even if the user names only a compose file next to it, because the
+/// deployment would otherwise lose its routes.
 ///
-/// Errors: `validation_failed` when the file is a compose file by its content.
+/// Fails with `validation_failed` if the file's content is that of a compose file.
 fn find_jaco_yaml(directory: &str, compose_named: bool, notes: &mut Vec<String>) -> Result<Option<String>, UserError> {
     let found: Vec<String> =
         JACO_NAMES.iter().map(|name| join(directory, name)).filter(|path| Path::new(path).is_file()).collect();
@@ -168,8 +171,8 @@ fn find_jaco_yaml(directory: &str, compose_named: bool, notes: &mut Vec<String>)
     Ok(Some(path.clone()))
 }
 
-/// Generates the smallest `jaco.yaml` for compose files alone. Unless a name is `given`, it names the deployment after
-/// `COMPOSE_PROJECT_NAME`, their `name`, or their folder.
+/// Generates a minimal `jaco.yaml` for a project that has only compose files. Unless a name is `given`, the deployment
+/// is named after `COMPOSE_PROJECT_NAME`, the compose `name`, or the directory.
 fn without_jaco(
     mut request: ProjectRequest,
     mut directory: String,

@@ -1,4 +1,4 @@
-//! Sends an image of this machine's Docker to the cluster, without the layers that the cluster has.
+//! Pushes an image from the local Docker daemon to the cluster, skipping layers that the cluster already has.
 
 use std::io::{self, BufWriter, Write};
 use std::time::Duration;
@@ -16,13 +16,13 @@ use crate::invocation::Invocation;
 use crate::progress::Meter;
 
 const PIECE_BYTES: usize = 256 * 1024;
-/// The deadline of the start. The push as a whole has none.
+/// Timeout for starting the push. The push itself has none.
 const START: Duration = Duration::from_secs(30);
 
-/// A push that has ended.
+/// The result of a completed push.
 pub struct Sent {
     pub pushed: Pushed,
-    /// The different layers of the image.
+    /// The number of distinct layers in the image.
     pub layers: usize,
     pub sent_layers: usize,
     pub sent_bytes: u64,
@@ -34,7 +34,7 @@ impl std::fmt::Display for Sent {
     }
 }
 
-/// Pushes the image with this name and tag. `start` says what it is for.
+/// Pushes the image with this name and tag. `start` describes its purpose.
 pub async fn push(
     client: &Client,
     reference: &str,
@@ -54,7 +54,7 @@ pub async fn push(
     drop(in_thread(move || {
         let mut pieces = Pieces { input, progress };
         let sent = wanted.diff_ids.iter().try_for_each(|diff_id| pieces.send_layer(&image, diff_id));
-        // When the node takes no more, its answer tells why.
+        // If the node stops reading, its response explains why.
         if let Some(error) = sent.err().filter(|error| error.kind() != io::ErrorKind::BrokenPipe) {
             drop(pieces.progress.send(Err(error)));
         }
@@ -76,7 +76,7 @@ pub async fn push(
     Ok(Sent { pushed, layers, sent_layers, sent_bytes })
 }
 
-/// Cuts layers into messages, and reports the size of each. It blocks.
+/// A blocking writer that splits layers into messages and reports the size of each.
 struct Pieces {
     input: mpsc::Sender<PushRequest>,
     progress: mpsc::UnboundedSender<io::Result<usize>>,

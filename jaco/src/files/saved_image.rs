@@ -1,7 +1,7 @@
-//! Takes an image out of this machine's Docker with `docker save`, and reads the archive. Everything here blocks.
+//! Exports an image from the local Docker daemon with `docker save` and reads the archive. All functions here block.
 //!
-//! The archive has folders with a `layer.tar` up to engine 24, and an OCI layout after that. Both have a `manifest.json` that names the
-//! files. Layers are plain, or compressed if the engine has the containerd image store.
+//! Up to Docker 24, the archive has one directory with a `layer.tar` per layer. Later versions use an OCI layout. Both
+//! have a `manifest.json` that lists the files. Layers are uncompressed, unless Docker uses the containerd image store.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -13,7 +13,7 @@ use flate2::write::GzEncoder;
 use jaco_types::{ErrorCode, UserError};
 use serde::Deserialize;
 
-/// The configuration travels in one message.
+/// The image configuration must fit in one message.
 const MAX_JSON_BYTES: u64 = 900_000;
 const GZIP: [u8; 2] = [0x1f, 0x8b];
 const ZSTD: [u8; 4] = [0x28, 0xb5, 0x2f, 0xfd];
@@ -23,11 +23,11 @@ pub struct SavedImage {
     archive: File,
     /// The image's configuration.
     pub configuration: Vec<u8>,
-    /// By diff id.
+    /// Keyed by diff ID.
     layers: BTreeMap<String, Place>,
 }
 
-/// Where the content of a file is in the archive.
+/// The location of a file's content in the archive.
 #[derive(Clone, Copy)]
 struct Place {
     offset: u64,
@@ -52,7 +52,7 @@ struct RootFs {
     diff_ids: Vec<String>,
 }
 
-/// The error for a `docker` that does not start.
+/// Returns the error for a `docker` command that cannot be started.
 pub fn no_docker(error: &io::Error) -> UserError {
     UserError::new(
         ErrorCode::DockerError,
@@ -61,7 +61,8 @@ pub fn no_docker(error: &io::Error) -> UserError {
 }
 
 impl SavedImage {
-    /// Saves an image into a temporary file. `reference` must have a tag, or Docker would save all tags of the repository.
+    /// Saves an image to a temporary file. `reference` must include a tag, or Docker would save all tags of the
+    /// repository.
     pub fn of(reference: &str) -> Result<SavedImage, UserError> {
         let failed = |text: String| UserError::new(ErrorCode::DockerError, text);
         let no_file = |error| failed(format!("no temporary file can be made: {error}; TMPDIR names another folder"));
@@ -87,12 +88,12 @@ impl SavedImage {
         Ok(SavedImage { layers: layers.collect::<io::Result<_>>()?, archive, configuration })
     }
 
-    /// The number of its different layers.
+    /// Returns the number of distinct layers.
     pub fn layer_count(&self) -> usize {
         self.layers.len()
     }
 
-    /// Writes a layer, compressed with gzip: the oldest engine reads nothing else.
+    /// Writes a layer with gzip compression, the only kind that the oldest supported Docker version can read.
     pub fn write_layer(&self, diff_id: &str, mut output: impl Write) -> io::Result<()> {
         let place = self.layers.get(diff_id).ok_or_else(|| io::Error::other("the image has no such layer"))?;
         let mut layer = BufReader::with_capacity(1 << 16, open(&self.archive, *place)?);
@@ -108,7 +109,7 @@ impl SavedImage {
     }
 }
 
-/// The files of an archive by their names. A layer that an image has twice is a link to the first one.
+/// Indexes the archive's files by name. A layer that occurs twice in an image is a link to the first occurrence.
 fn list(archive: &mut File) -> io::Result<BTreeMap<String, Place>> {
     archive.rewind()?;
     let mut files = BTreeMap::new();

@@ -1,11 +1,13 @@
-//! Gives the files of a deployment another name, for `-p`.
+//! Renames the deployment in a project's files, for `-p`.
 //!
-//! The name is written into the text that is sent. A daemon that knew nothing of it would otherwise change the first deployment.
+//! The name is written into the text that is sent. Otherwise, a daemon without `-p` support would update the original
+//! deployment.
 
 use jaco_manifest::yaml::{Budget, load};
 use jaco_types::DeploymentName;
 
-/// A `jaco.yaml` with another `deployment`; `None` unless that is a plain or quoted name in the text.
+/// Returns `jaco_yaml` with a different `deployment` value, or `None` unless the existing value is a plain or quoted
+/// scalar.
 pub(super) fn renamed(jaco_yaml: &str, name: &DeploymentName) -> Option<String> {
     let read = |text: &str| load("jaco.yaml", text.as_bytes(), Budget::default()).ok()?.get("deployment").cloned();
     let old = read(jaco_yaml)?;

@@ -1,4 +1,4 @@
-//! Finds the variables that the files use, and to which the shell gives another value.
+//! Finds the variables that the files use and that have a different value in the shell.
 
 use std::collections::BTreeSet;
 
@@ -8,15 +8,15 @@ use jaco_types::SecretSource;
 use crate::global::Environment;
 use crate::view::remark::Remark;
 
-/// Names in the warning.
+/// The maximum number of names in the warning.
 const NAMED: usize = 8;
 
-/// The shell's value of a variable. Unlike for the program's own settings, an empty one counts.
+/// Returns the shell's value of a variable. Unlike for `jaco`'s own settings, an empty value counts as set.
 pub(super) fn value(name: &str, environment: Environment<'_>) -> Option<String> {
     environment(name).or_else(|| std::env::var(name).ok().filter(String::is_empty))
 }
 
-/// The names of these variables. One that `-e` gives is not among them.
+/// Returns the names of the variables whose shell value is ignored. Variables passed with `-e` are excluded.
 pub(super) fn passed_over(
     checked: &Checked,
     request: &ProjectRequest,
@@ -26,7 +26,7 @@ pub(super) fn passed_over(
     let secrets = checked.resolution.spec.iter().flat_map(|spec| spec.secrets.values());
     let of_secrets = secrets
         .filter_map(|secret| if let SecretSource::Environment(name) = &secret.source { Some(name) } else { None });
-    // These have a meaning of their own.
+    // These variables have special meanings.
     let is_ordinary = |name: &&String| *name != "PWD" && !COMPOSE_VARIABLES.contains(&name.as_str());
     let used = in_files.chain(of_secrets).chain(missed(checked)).filter(is_ordinary);
     let own = |name: &str| checked.project.as_ref()?.variables.get(name);
@@ -36,7 +36,7 @@ pub(super) fn passed_over(
         .collect()
 }
 
-/// The variables that an error or a warning calls missing.
+/// Returns the variables that an error or a warning reports as missing.
 fn missed(checked: &Checked) -> impl Iterator<Item = &String> {
     checked
         .resolution
@@ -46,7 +46,8 @@ fn missed(checked: &Checked) -> impl Iterator<Item = &String> {
         .filter_map(|diagnostic| diagnostic.details.get("variable"))
 }
 
-/// The warning about those that no diagnostic names already. It has no values, as they may be secrets.
+/// Returns a warning about the ignored variables that no diagnostic already mentions. It omits their values, which may
+/// be secrets.
 pub(super) fn warning(checked: &Checked, passed_over: &[String]) -> Option<Remark> {
     let names: Vec<&str> =
         passed_over.iter().filter(|name| !missed(checked).any(|known| known == *name)).map(String::as_str).collect();

@@ -1,4 +1,4 @@
-//! Sends the blobs of a project that the cluster lacks.
+//! Uploads the project blobs that the cluster does not have yet.
 
 use std::io::{Read, Seek, SeekFrom};
 use std::time::Duration;
@@ -12,7 +12,7 @@ use crate::invocation::Invocation;
 use crate::progress::Meter;
 
 const PIECE_BYTES: u64 = 512 * 1024;
-/// The deadline of each call. The upload as a whole has none.
+/// Timeout for each request. The upload as a whole has none.
 const CALL: Duration = Duration::from_secs(60);
 
 /// The blobs of a project.
@@ -51,7 +51,8 @@ impl Upload {
         }
         for blob in &mut self.missing {
             match send(client, blob, &mut meter, invocation).await {
-                // After a power cut the node may have had a damaged beginning. It has dropped that now.
+                // After a power failure, the node may have had a corrupt partial upload. It has discarded that, so
+                // retry.
                 Err(error) if error.code == ErrorCode::DigestMismatch => {
                     send(client, blob, &mut meter, invocation).await?
                 }

@@ -69,7 +69,7 @@ fn a_terminal_gets_a_text_of_its_own() {
     assert_eq!(printed(Format::Json, false, screen, show), printed(Format::Json, false, None, show));
 }
 
-/// A view without a table, like those of tokens and commands.
+/// A view without a table, like those that print tokens and commands.
 #[derive(Serialize)]
 struct Secret;
 

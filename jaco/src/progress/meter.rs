@@ -1,4 +1,4 @@
-//! Shows how far a copy or another long step is.
+//! Shows the progress of a copy or another long-running step.
 
 use std::time::{Duration, Instant};
 
@@ -8,13 +8,13 @@ use crate::invocation::Invocation;
 use crate::terminal::{Redrawn, Screen, stderr_screen, write_stderr};
 use crate::text::one_line;
 
-/// The time between two lines about one stage, where lines cannot be replaced.
+/// The interval between lines for the same stage, if the output cannot be redrawn.
 const NEW_LINE_EVERY: Duration = Duration::from_secs(10);
 const REDRAW_EVERY: Duration = Duration::from_millis(200);
 
-/// One line of progress. A pipe gets a new line for each stage, and every ten seconds.
+/// A single progress line. Piped output gets a new line for each stage, and every ten seconds.
 pub struct Meter {
-    /// `None`: nothing is shown.
+    /// `None` if nothing is shown.
     subject: Option<String>,
     doing: String,
     bytes: u64,
@@ -23,14 +23,14 @@ pub struct Meter {
 }
 
 impl Meter {
-    /// A meter with an empty `subject` shows nothing.
+    /// Creates a meter. With an empty `subject`, it shows nothing.
     pub fn new(subject: &str, invocation: &Invocation<'_>) -> Self {
         let subject = (!subject.is_empty() && invocation.shows_notes()).then(|| subject.to_owned());
         let drawn = Redrawn::new(invocation.other_lines());
         Meter { subject, doing: "copying".to_owned(), bytes: 0, shown_at: None, drawn }
     }
 
-    /// Sets the stage and its bytes so far. A new stage is shown at once.
+    /// Sets the stage and its byte count. A new stage is shown immediately.
     pub fn show(&mut self, doing: &str, bytes: u64) {
         let is_new_stage = self.doing != doing;
         self.doing = doing.to_owned();
@@ -40,7 +40,7 @@ impl Meter {
         }
     }
 
-    /// Counts further bytes of the present stage.
+    /// Adds to the byte count of the current stage.
     pub fn add(&mut self, count: usize) {
         self.bytes += count as u64;
         if self.is_due() {
@@ -48,7 +48,7 @@ impl Meter {
         }
     }
 
-    /// Reports the end, if anything was shown before.
+    /// Reports completion, if anything was shown before.
     pub fn finish(&mut self) {
         if self.shown_at.is_some() {
             self.show("done", self.bytes);

@@ -1,4 +1,4 @@
-//! Gives the calls that carry bytes one form: the actions of `Deploy.Exec`, and the commands of `Volumes`.
+//! Provides a common interface for the calls that stream bytes: `Deploy.Exec` actions and `Volumes` commands.
 
 use jaco_client::{Client, Deadline, Events};
 use jaco_proto::v1::exec_start::Action;
@@ -7,7 +7,7 @@ use jaco_proto::v1::{self, exec_request, exec_response, restore_volume_request, 
 use jaco_types::{ErrorCode, UserError};
 use tokio::sync::mpsc;
 
-/// What the target of a command or a copy names.
+/// The kind of container that a command or copy targets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Place {
     Replica,
@@ -37,14 +37,14 @@ pub enum VolumeCommand<'a> {
     Remove,
 }
 
-/// The input of a call. It ends when this is dropped.
+/// The input stream of a call. Dropping it closes the stream.
 pub enum Input {
     Exec(mpsc::Sender<v1::ExecRequest>),
     Restore(mpsc::Sender<v1::RestoreVolumeRequest>),
 }
 
 impl Input {
-    /// Returns whether the daemon still takes input.
+    /// Sends a chunk, and returns whether the daemon still accepts input.
     pub async fn send(&self, piece: Vec<u8>) -> bool {
         match self {
             Input::Exec(input) => {
@@ -57,7 +57,7 @@ impl Input {
         }
     }
 
-    /// Declares the input whole. If the daemon takes no more, its answer tells why.
+    /// Marks the input as complete. If the daemon has stopped reading, its response explains why.
     pub(super) async fn end(self) {
         match self {
             Input::Exec(input) => {
@@ -72,7 +72,7 @@ impl Input {
     }
 }
 
-/// The answers of a call.
+/// The response stream of a call.
 pub(super) enum Answers {
     Exec(Events<v1::ExecResponse>),
     Volume(Events<v1::VolumeEvent>),
@@ -84,14 +84,14 @@ pub(super) enum Answer {
         doing: String,
         bytes: u64,
     },
-    /// The output so far is whole, and that of the next volume follows.
+    /// The current archive is complete, and the next volume's archive follows.
     NextArchive,
     Done,
     Other,
 }
 
 impl Answers {
-    /// Cancelling loses nothing.
+    /// Returns the next response. Cancel-safe.
     pub(super) async fn next(&mut self) -> Result<Answer, UserError> {
         let ended = || UserError::new(ErrorCode::Unreachable, "the daemon ended the session");
         Ok(match self {
@@ -116,7 +116,7 @@ impl Answers {
     }
 }
 
-/// A call that has begun.
+/// A call in progress.
 pub(super) struct Call {
     /// `None` for a call that takes no data.
     pub(super) input: Option<Input>,
@@ -124,7 +124,7 @@ pub(super) struct Call {
 }
 
 impl Call {
-    /// A command on a volume that only answers.
+    /// Wraps a volume command that takes no input.
     pub(super) fn without_input(events: Events<v1::VolumeEvent>) -> Self {
         Call { input: None, answers: Answers::Volume(events) }
     }
@@ -167,7 +167,7 @@ pub(super) async fn volume(
         }
     };
     match started {
-        // A daemon before 0.0.3 has these commands as actions of `Deploy.Exec`.
+        // Daemons older than 0.0.3 implement these commands as `Deploy.Exec` actions.
         Err(error) if error.code == ErrorCode::VersionIncompatible => {
             let (verb, to) = match command {
                 VolumeCommand::Backup => (Verb::Backup, ""),

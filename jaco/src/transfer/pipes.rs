@@ -1,4 +1,4 @@
-//! Lets blocking code read and write the pieces of a call as a stream of bytes.
+//! Lets blocking code read and write a call's chunks as a byte stream.
 
 use std::io::{self, Cursor, Read, Write};
 
@@ -6,7 +6,7 @@ use tokio::sync::mpsc;
 
 use super::PIECE;
 
-/// Reads the pieces one after the other, and ends when their sender is dropped.
+/// Reads chunks in order, and reaches EOF when their sender is dropped.
 pub(super) struct PieceReader {
     pieces: mpsc::Receiver<Vec<u8>>,
     current: Cursor<Vec<u8>>,
@@ -29,7 +29,7 @@ impl Read for PieceReader {
     }
 }
 
-/// Sends each write as a piece of at most [`PIECE`] bytes.
+/// Sends each write as a chunk of at most [`PIECE`] bytes.
 pub(super) struct PieceWriter(pub(super) mpsc::Sender<Vec<u8>>);
 
 impl Write for PieceWriter {

@@ -2,7 +2,7 @@ use super::*;
 use crate::cli;
 use crate::contexts::Context;
 
-/// Variables of the environment, by name.
+/// Environment variables as name and value pairs.
 type Variables<'a> = &'a [(&'a str, &'a str)];
 
 fn decided(arguments: &[&str], variables: Variables<'_>) -> Result<Choice, UserError> {
@@ -13,7 +13,7 @@ fn decided(arguments: &[&str], variables: Variables<'_>) -> Result<Choice, UserE
     choice(&global, given_token(&global)?.as_ref(), &environment)
 }
 
-/// Which daemon is chosen, as text: `socket <path>`, `remote <servers>`, or the error's code.
+/// Returns the selected daemon as text: `socket <path>`, `remote <servers>`, or the error code.
 fn chosen(arguments: &[&str], variables: Variables<'_>) -> String {
     match decided(arguments, variables) {
         Err(error) => error.code.to_string(),
@@ -23,7 +23,8 @@ fn chosen(arguments: &[&str], variables: Variables<'_>) -> String {
     }
 }
 
-/// A clusters file: `full` has a login of each kind, `token` a token only, `bare` nothing but its servers.
+/// A clusters file with three contexts: `full` has both kinds of credentials, `token` only a token, and `bare` only its
+/// servers.
 struct Home(tempfile::TempDir);
 
 impl Home {
@@ -79,7 +80,7 @@ fn the_most_explicit_setting_selects_the_daemon() {
     assert_eq!(chosen(&[], &[xdg, ("JACO_SOCKET", "/e")]), "socket /e");
 }
 
-/// Every row of the table in docs/reference/jaco.md: the command line, the context, the environment, nothing.
+/// Covers every row of the table in docs/reference/jaco.md: command line, context, environment and fallback.
 #[test]
 fn login_authority_and_name_come_from_the_command_line_the_context_the_environment_in_this_order() {
     let home = Home::new(Some("full"));

@@ -1,6 +1,6 @@
-//! Waits until the daemon is ready again after its node has made, joined or left a cluster.
+//! Waits until the daemon is ready again after its node has created, joined or left a cluster.
 //!
-//! The daemon then starts all its parts again, and may not answer for a moment.
+//! The daemon restarts all its subsystems at that point, and may be briefly unresponsive.
 
 use std::time::Duration;
 
@@ -11,14 +11,14 @@ use jaco_types::{ErrorCode, UserError};
 use crate::invocation::Invocation;
 use crate::text::duration;
 
-/// Pause between two requests.
+/// The delay between requests.
 const PAUSE: Duration = Duration::from_millis(200);
-/// Deadline of each request.
+/// Timeout for each request.
 const CALL: Duration = Duration::from_secs(5);
 
-/// Waits until the daemon belongs to a cluster, and returns the status of that cluster.
+/// Waits until the daemon belongs to a cluster, and returns the cluster status.
 ///
-/// Errors: `wait_timeout` at the deadline.
+/// Fails with `wait_timeout` at the deadline.
 pub async fn until_initialized(
     invocation: &Invocation<'_>,
     deadline: Deadline,
@@ -26,9 +26,9 @@ pub async fn until_initialized(
     until(true, invocation, deadline).await
 }
 
-/// Waits until the daemon belongs to no cluster.
+/// Waits until the daemon no longer belongs to a cluster.
 ///
-/// Errors: `wait_timeout` at the deadline.
+/// Fails with `wait_timeout` at the deadline.
 pub async fn until_uninitialized(invocation: &Invocation<'_>, deadline: Deadline) -> Result<(), UserError> {
     until(false, invocation, deadline).await.map(drop)
 }

@@ -1,6 +1,7 @@
 //! Waits until old containers are removed.
 //!
-//! A node that is down cannot remove its containers. It does so when it is back, and nothing waits for that.
+//! A node that is down cannot remove its containers. It removes them when it returns, and the wait does not include
+//! that.
 
 use std::time::Duration;
 
@@ -12,23 +13,23 @@ use crate::progress::{Progress, Standing, Step};
 use crate::status_stream::StatusStream;
 use crate::text::duration;
 
-/// How often the nodes are checked while old containers are left. A node that goes down causes no event of the deployment.
+/// How often nodes are checked while old containers remain. A node that goes down produces no deployment event.
 const TICK: Duration = Duration::from_secs(2);
 
-/// Deadline of each request for the list of nodes.
+/// Timeout for each node list request.
 const CALL: Duration = Duration::from_secs(10);
 
-/// The nodes of the cluster; `None` when the request fails.
+/// Returns the cluster's nodes, or `None` if the request fails.
 async fn nodes(client: &Client) -> Option<Vec<NodeInfo>> {
     client.node_list(NodeListRequest {}, Deadline::after(CALL)).await.ok().map(|answer| answer.nodes)
 }
 
-/// Whether a node cannot remove its containers: it is down, or does not belong to the cluster any more.
+/// Returns whether a node cannot remove its containers, because it is down or no longer a cluster member.
 fn is_dead(host: &str, nodes: &[NodeInfo]) -> bool {
     nodes.iter().find(|node| node.hostname == host).is_none_or(|node| node.status() == NodeState::Down)
 }
 
-/// Notes for the user if all these replicas are on dead nodes. `None` if one of them is on another node.
+/// Returns notes for the user if all these replicas are on dead nodes, or `None` if any is on a live node.
 fn held_by_dead_nodes(left: &[Replica], nodes: &[NodeInfo]) -> Option<String> {
     let note = |replica: &Replica| {
         let state = if nodes.iter().any(|node| node.hostname == replica.host) {
@@ -41,7 +42,7 @@ fn held_by_dead_nodes(left: &[Replica], nodes: &[NodeInfo]) -> Option<String> {
     left.iter().all(|replica| is_dead(&replica.host, nodes)).then(|| left.iter().map(note).collect())
 }
 
-/// Whether all these replicas are on dead nodes. If so, it prints a note about each.
+/// Returns whether all these replicas are on dead nodes, and if so prints a note about each.
 pub(super) async fn is_held_by_dead_nodes(client: &Client, left: &[Replica], progress: &mut Progress) -> bool {
     let Some(nodes) = nodes(client).await else { return false };
     let Some(note) = held_by_dead_nodes(left, &nodes) else { return false };
@@ -49,15 +50,15 @@ pub(super) async fn is_held_by_dead_nodes(client: &Client, left: &[Replica], pro
     true
 }
 
-/// The progress of a replica whose container is being removed.
+/// Returns the progress of a replica whose container is being removed.
 pub fn step(replica: &Replica) -> Step {
     let doing = format!("stopping on {}", replica.host);
     Step { id: replica.id.clone(), doing, measure: None, standing: Standing::Working }
 }
 
-/// Waits until a deployment and its containers are gone. Containers on dead nodes are not waited for.
+/// Waits until a deployment and its containers are removed. Does not wait for containers on dead nodes.
 ///
-/// Errors: `wait_timeout`, or whatever keeps the daemon from answering.
+/// Fails with `wait_timeout`, or any error from contacting the daemon.
 pub async fn until_gone(
     client: &Client,
     deployment: &str,
@@ -90,7 +91,7 @@ pub async fn until_gone(
     }
 }
 
-/// What is left of a deleted deployment.
+/// What remains of a deleted deployment.
 #[derive(Debug, Default)]
 struct Remains {
     has_record: bool,

@@ -1,4 +1,4 @@
-//! Waits until a node that has joined reaches the others through the mesh.
+//! Waits until a newly joined node can reach the other nodes through the mesh.
 
 use std::time::Duration;
 
@@ -8,13 +8,13 @@ use tokio::time::Instant;
 
 use crate::invocation::Invocation;
 
-/// The nodes exchange their keys through the store, and a first handshake that comes too early is repeated after 5 s.
+/// Nodes exchange their keys through the cluster state, and a first handshake that is too early is retried after 5 s.
 const PATIENCE: Duration = Duration::from_secs(12);
 const PAUSE: Duration = Duration::from_millis(100);
 const CALL: Duration = Duration::from_secs(10);
 
-/// Why the mesh does not reach all of the nodes `expected`. `None` if it does, or if the daemon cannot tell. Each path is tried with an
-/// echo, so both directions count.
+/// Returns why the mesh does not reach all `expected` nodes, or `None` if it does or the daemon cannot determine it.
+/// Each path is tested with a ping, which covers both directions.
 pub async fn problem(expected: &[&str], invocation: &Invocation<'_>) -> Option<String> {
     let client = invocation.connect_locally().await.ok()?;
     let end = Instant::now() + PATIENCE;

@@ -1,6 +1,6 @@
 //! Waits until a node is drained or removed.
 //!
-//! The cluster carries out the operation by itself. It goes on when the client stops waiting.
+//! The cluster performs the operation on its own, and continues if the client stops waiting.
 
 use std::time::Duration;
 
@@ -12,22 +12,22 @@ use tokio::time::Instant;
 use crate::resumable_stream::{PATIENCE, PAUSE, is_lost};
 use crate::text::duration;
 
-/// Deadline of each single call.
+/// Timeout for each request.
 const CALL: Duration = Duration::from_secs(10);
 
-/// The state of the node that is waited for.
+/// The node state to wait for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Goal {
-    /// No replica that can move is left on the node.
+    /// No replica that can move remains on the node.
     Drained,
-    /// The node does not belong to the cluster any more.
+    /// The node is no longer a cluster member.
     Removed,
 }
 
-/// Whether the goal is reached. Pure.
+/// Returns whether the goal is reached.
 ///
-/// Errors: `drain_timeout`; `conflict` when the operation was called off; `node_not_found` when
-/// the node was removed instead of drained.
+/// Fails with `drain_timeout`, with `conflict` if the operation was canceled, or with `node_not_found` if the node was
+/// removed instead of drained.
 fn judge(goal: Goal, progress: &NodeProgressResponse) -> Result<bool, UserError> {
     let hostname = &progress.hostname;
     let reached = match goal {
@@ -64,9 +64,10 @@ fn judge(goal: Goal, progress: &NodeProgressResponse) -> Result<bool, UserError>
     Ok(false)
 }
 
-/// Waits until the goal is reached. Returns the last progress that was reported while the node belonged to the cluster.
+/// Waits until the goal is reached. Returns the last progress reported while the node was still a member.
 ///
-/// Errors: those of the operation, `wait_timeout` at the deadline, `unreachable` when the daemon was away for 15 s.
+/// Fails with the operation's errors, with `wait_timeout` at the deadline, or with `unreachable` after 15 s without a
+/// connection.
 pub async fn until_done(
     client: &Client,
     hostname: &str,
@@ -79,7 +80,7 @@ pub async fn until_done(
         let progress = match deadline.limit(reader.next(hostname)).await {
             None => return Err(timed_out(hostname, &last, deadline)),
             Some(Ok(progress)) => progress,
-            // The removed node is the one that this client is connected to.
+            // This client is connected to the node that was removed.
             Some(Err(error)) if goal == Goal::Removed && is_gone(&error) => return Ok(last),
             Some(Err(error)) => return Err(error),
         };
@@ -93,7 +94,7 @@ pub async fn until_done(
     }
 }
 
-/// Whether an error means that the connected node belongs to no cluster any more.
+/// Returns whether an error means that the connected node no longer belongs to a cluster.
 fn is_gone(error: &UserError) -> bool {
     matches!(error.code, ErrorCode::ClusterUninitialized | ErrorCode::NodeRemoved)
 }
@@ -112,7 +113,7 @@ fn timed_out(hostname: &str, last: &NodeProgressResponse, deadline: Deadline) ->
     .with("remaining", &left)
 }
 
-/// Reads the progress at once, and again after each change.
+/// Reads the progress immediately, and again after each change.
 struct ProgressReader<'a> {
     client: &'a Client,
     events: Option<Events<NodeProgressResponse>>,
@@ -138,7 +139,7 @@ impl ProgressReader<'_> {
             Some(events) => events,
             none => match self.client.watch_node_progress(request.clone(), Deadline::after(CALL)).await {
                 Ok(events) => none.insert(events),
-                // A daemon of the release before has no such watch.
+                // A daemon from the previous release does not support this watch.
                 Err(error) if error.code == ErrorCode::VersionIncompatible => {
                     tokio::time::sleep(PAUSE).await;
                     return self.client.node_progress(request, Deadline::after(CALL)).await;

@@ -1,7 +1,7 @@
-//! Stands in for the judgement of a daemon before 0.0.3, which gives none. Pure.
+//! Determines the outcome of a change for daemons older than 0.0.3, which do not report one.
 //!
-//! It goes by states and codes alone. Where those do not decide, as for an image that is missing at a first apply, the wait lasts until
-//! its deadline.
+//! It uses only states and error codes. If those are inconclusive, as for a missing image on a first apply, the wait
+//! lasts until its deadline.
 
 use std::time::Duration;
 
@@ -10,11 +10,11 @@ use jaco_types::{ErrorCode, FINAL_DETAIL, RolloutState};
 
 use super::{Target, WaitState, aborted, is_new, reason_of, replaced, rollout};
 
-/// A node that cannot open a published port has reported it by this time.
+/// A node that cannot open a published port reports it within this time.
 const PORTS_TRIED: Duration = Duration::from_secs(2);
-/// The nodes have looked again for the paths of binds by this time.
+/// Nodes recheck bind mount source paths within this time.
 const PATHS_TRIED: Duration = Duration::from_secs(5);
-/// How long a failing replica that depends on other services is waited for. Those services may not have been ready.
+/// How long to wait for a failing replica that depends on other services, which may not have been ready.
 const SECOND_CHANCE: Duration = Duration::from_secs(30);
 
 pub(super) fn judge(status: &StatusResponse, deployment: &Deployment, target: &Target) -> WaitState {

@@ -1,4 +1,4 @@
-//! Reads from a status what rollouts and `pre_deploy` jobs mean for a wait. Pure.
+//! Extracts the state of rollouts and `pre_deploy` jobs from a status snapshot, for a wait.
 
 use jaco_proto::v1::{Job, JobRun, Rollout, StatusResponse};
 use jaco_types::{RolloutState, RunState, RunTrigger};
@@ -10,23 +10,23 @@ fn in_state(status: &StatusResponse, state: RolloutState) -> impl Iterator<Item 
     status.rollouts.iter().filter(move |rollout| rollout.state == state.as_str())
 }
 
-/// The details of a rollout describe its failed replica.
+/// Returns whether a replica failed. A rollout's details describe its failed replica.
 fn has_failure(rollout: &Rollout) -> bool {
     !rollout.details.is_empty()
 }
 
-/// The rollout whose abort made the present revision active.
+/// Returns the rollout whose abort activated the current revision.
 pub fn aborted(status: &StatusResponse) -> Option<&Rollout> {
     in_state(status, RolloutState::Aborted).next()
 }
 
-/// The rollout that has ended the change: it was aborted, or a failure has paused it.
+/// Returns the rollout that ended the change, because it was aborted or a failure paused it.
 pub(super) fn failed<'a>(status: &'a StatusResponse, target: &Target) -> Option<&'a Rollout> {
     let paused = in_state(status, RolloutState::Paused).filter(|rollout| has_failure(rollout));
     aborted(status).into_iter().chain(paused).find(|rollout| rollout.target_revision == target.revision)
 }
 
-/// The `pre_deploy` runs of the change.
+/// Returns the `pre_deploy` runs of the change.
 pub(super) fn runs<'a>(status: &'a StatusResponse, target: &Target) -> impl Iterator<Item = (&'a Job, &'a JobRun)> {
     let all = status.jobs.iter().flat_map(|job| job.runs.iter().map(move |run| (job, run)));
     all.filter(|(_, run)| {
@@ -34,7 +34,7 @@ pub(super) fn runs<'a>(status: &'a StatusResponse, target: &Target) -> impl Iter
     })
 }
 
-/// The progress that no replica shows: jobs, rollouts that wait, and replicas without a node.
+/// Returns the steps that do not belong to a replica: jobs, waiting rollouts, and unscheduled replicas.
 pub(super) fn steps(status: &StatusResponse, target: &Target) -> Vec<Step> {
     let step = |id: String, doing: String, standing| Step { id, doing, measure: None, standing };
     let runs = runs(status, target).map(|(job, run)| {
@@ -49,7 +49,7 @@ pub(super) fn steps(status: &StatusResponse, target: &Target) -> Vec<Step> {
             standing,
         )
     });
-    // A failed job has a line of its own above.
+    // A failed job already has its own line above.
     let is_shown = |rollout: &&Rollout| {
         rollout.target_revision == target.revision && !status.jobs.iter().any(|job| job.name == rollout.service)
     };

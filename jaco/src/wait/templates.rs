@@ -1,4 +1,5 @@
-//! Waits until a node has started a container of each template of sandboxes. They have no replicas that would show a failure.
+//! Waits until a node has started a container for each sandbox template. Templates have no replicas that would reveal a
+//! failure.
 
 use std::time::Duration;
 
@@ -9,10 +10,11 @@ use jaco_types::{ErrorCode, PENDING_DETAIL, UserError};
 use super::{Target, aborted, steps, timed_out};
 use crate::progress::{Progress, Standing, Step};
 
-/// The daemon answers after 25 s that a node still works on it.
+/// Timeout for each request. After 25 s, the daemon responds that a node is still working on it.
 const CALL_LIMIT: Duration = Duration::from_secs(40);
 
-/// Errors: `rollout_aborted`, `wait_timeout`, or whatever keeps the daemon from answering.
+/// Waits until each sandbox template has started once. Fails with `rollout_aborted`, `wait_timeout`, or any error from
+/// contacting the daemon.
 pub(super) async fn until_each_starts(
     ask: impl AsyncFn(CreateSandboxRequest, Deadline) -> Result<Sandbox, UserError>,
     status: &StatusResponse,
@@ -31,7 +33,7 @@ pub(super) async fn until_each_starts(
         progress.update(&working);
         steps = match deadline.limit(dry_run(&ask, target, template)).await {
             Some(Ok(())) => with_step("ready", Standing::Done),
-            // A viewer may wait for a rollout, and start nothing.
+            // A viewer may wait for a rollout, but may not start anything.
             Some(Err(error)) if error.code == ErrorCode::PermissionDenied => {
                 with_step("not checked: that needs the role deployer", Standing::Done)
             }
@@ -75,7 +77,8 @@ mod tests {
 
     use super::*;
 
-    /// Waits for two minutes, with a daemon that says so many times after 25 s that it still works, and then has this error.
+    /// Waits up to two minutes against a daemon that reports `pending` times, after 25 s each, that it is still
+    /// working, and then returns `last`.
     async fn wait(pending: u32, last: Option<ErrorCode>) -> Result<(), ErrorCode> {
         let outcome = Some(v1::Outcome { sandbox_templates: vec!["base".into()], ..Default::default() });
         let deployments = vec![v1::Deployment { name: "boxes".into(), outcome, ..Default::default() }];

@@ -86,7 +86,7 @@ fn containers_that_are_to_go_belong_to_the_change() {
     assert_eq!(wait_state(&status(vec![replica("shop-web-0"), going.clone()])), WaitState::Leaving(vec![going]));
 }
 
-/// A replica that cannot start for this reason.
+/// Returns a replica that cannot start for this reason.
 fn stuck(id: &str, code: &str, message: &str) -> v1::Replica {
     v1::Replica {
         state: v1::ReplicaState::Pending.into(),

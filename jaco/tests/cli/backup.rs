@@ -1,4 +1,4 @@
-//! Tests `backup`, the rotation of keys, and the commands that run `jacod`.
+//! Tests `backup`, key rotation, and the commands that run `jacod`.
 
 use std::fs;
 use std::io::ErrorKind;
@@ -141,7 +141,7 @@ fn rotate_ca_first_lists_what_becomes_invalid_and_needs_yes() {
     assert!(end.code == 0 && end.stdout.contains("ab12") && end.stdout.contains("THE NEW CA"), "{end:?}");
 }
 
-/// Runs a copy of the client beside shell scripts in place of `jacod` and `systemctl`.
+/// Runs a copy of the client next to shell scripts that stand in for `jacod` and `systemctl`.
 fn with_jacod(script: &str, arguments: &[&str]) -> crate::run::End {
     let folder = tempfile::tempdir().unwrap();
     let client = folder.path().join("jaco");
@@ -153,8 +153,8 @@ fn with_jacod(script: &str, arguments: &[&str]) -> crate::run::End {
     fs::write(&systemctl, "#!/bin/sh\ntest \"$*\" = 'enable jaco.service'\n").unwrap();
     fs::set_permissions(&systemctl, fs::Permissions::from_mode(0o755)).unwrap();
     let path = format!("{}:/usr/bin:/bin", folder.path().display());
-    // Another test may be starting a child at this moment, which inherits the files that were opened for writing here.
-    // Until the child runs its own program, they cannot be executed.
+    // Another test may be spawning a child right now, which inherits the files that were opened for writing here. They
+    // cannot be executed until that child calls exec.
     let deadline = Instant::now() + Duration::from_secs(10);
     loop {
         let mut command = std::process::Command::new(&client);

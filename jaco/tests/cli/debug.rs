@@ -15,7 +15,7 @@ fn named(name: &str, text: &str) -> DiagnosticFile {
     DiagnosticFile { name: name.into(), data: text.as_bytes().to_vec() }
 }
 
-/// A cluster of two nodes, of which the second does not answer.
+/// Starts a fake two-node cluster whose second node does not respond.
 fn fake() -> Fake {
     let fake = Fake::start();
     *fake.script.status.lock().unwrap() = Some(state(DeploymentStatus::Active, ReplicaState::Running));
@@ -26,7 +26,7 @@ fn fake() -> Fake {
     fake
 }
 
-/// The files of a bundle by their path below its one folder.
+/// Returns a bundle's files, keyed by their path under its top-level directory.
 fn files(path: &Path) -> BTreeMap<String, String> {
     let file = std::fs::File::open(path).unwrap();
     let mut archive = tar::Archive::new(flate2::read::GzDecoder::new(file));

@@ -1,4 +1,4 @@
-//! Tests what a drain says about the data of its node.
+//! Tests what `node drain` reports about the node's data.
 
 use jaco_proto::v1::{ListVolumesResponse, NodeInfo, NodeProgressResponse, NodeState, Volume};
 use jaco_types::{ErrorCode, UserError};

@@ -1,4 +1,4 @@
-//! Tests the text, the JSON and the exit codes of failures.
+//! Tests error messages, JSON errors and exit codes.
 
 use jaco_types::{ErrorCode, UserError};
 

@@ -15,8 +15,8 @@ use crate::fake::{Fake, Script, Stream, not_found};
 use crate::run::{eventually, jaco_at, run, start};
 use crate::terminal::{read_until, terminal};
 
-/// The answer of the fake daemon: it writes the request to standard error, returns the input,
-/// and exits with the length of the input.
+/// Handles an exec call in the fake daemon. It writes the request to standard error, echoes the input, and exits with
+/// the input length as its code.
 pub async fn answer(
     script: &Arc<Script>,
     mut messages: Streaming<ExecRequest>,
@@ -105,7 +105,7 @@ fn a_broken_session_does_not_say_that_a_one_off_container_goes_on() {
     assert!(end.code == 6 && !end.stderr.contains("may go on"), "{end:?}");
 }
 
-/// Starts `jaco exec -it` at this terminal.
+/// Starts `jaco exec -it` on this terminal.
 fn at_terminal(fake: &Fake, theirs: &File) -> Child {
     let mut command: Command = jaco_at(&fake.socket(), &["exec", "-it", "shop/web", "sh"]);
     let side = || theirs.try_clone().unwrap();
@@ -130,7 +130,7 @@ fn a_terminal_passes_every_key_and_its_size_and_is_restored() {
         let pid = Pid::from_raw(i32::try_from(child.id()).unwrap()).unwrap();
         fake.script.exec_sizes.lock().unwrap().clear();
         tcsetwinsize(&theirs, Winsize { ws_row: 11, ws_col: 99, ws_xpixel: 0, ws_ypixel: 0 }).unwrap();
-        // A terminal sends this signal only to the programs of its own session, so the test sends it.
+        // A terminal sends this signal only to the processes in its own session, so the test sends it itself.
         kill_process(pid, Signal::WINCH).unwrap();
         let new = TerminalSize { columns: 99, rows: 11 };
         eventually("the new size is sent", || fake.script.exec_sizes.lock().unwrap().contains(&new));
@@ -140,7 +140,7 @@ fn a_terminal_passes_every_key_and_its_size_and_is_restored() {
     }
 }
 
-/// A file with this text, as standard input.
+/// Returns a file with this text, for use as standard input.
 fn file_with(text: &str) -> File {
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(file.path(), text).unwrap();

@@ -1,4 +1,4 @@
-//! Runs a fake daemon with prepared answers on a Unix socket.
+//! Runs a fake daemon that serves scripted responses on a Unix socket.
 
 mod cluster;
 mod deployments;
@@ -55,20 +55,20 @@ impl Fake {
         Fake { script, directory, stop: Some(stop), thread: Some(thread) }
     }
 
-    /// Breaks every connection and refuses new ones, as if the daemon was killed.
+    /// Closes every connection and refuses new ones, as if the daemon had been killed.
     pub fn stop(&mut self) {
         self.stop.take().unwrap().send(()).ok();
         self.thread.take().unwrap().join().unwrap();
         std::fs::remove_file(self.socket()).unwrap();
     }
 
-    /// Serves again after a stop.
+    /// Restarts the daemon after a stop.
     pub fn start_again(&mut self) {
         let (stop, thread) = serve(self.script.clone(), self.socket());
         (self.stop, self.thread) = (Some(stop), Some(thread));
     }
 
-    /// The control socket.
+    /// Returns the path of the control socket.
     pub fn socket(&self) -> PathBuf {
         Path::new(self.directory.path()).join("jaco.sock")
     }

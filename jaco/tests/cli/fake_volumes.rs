@@ -1,4 +1,4 @@
-//! Answers the fake daemon's calls about volumes.
+//! Handles the fake daemon's volume calls.
 
 use std::collections::VecDeque;
 use std::sync::Mutex;
@@ -9,22 +9,22 @@ use tonic::{Request, Response, Status, Streaming};
 
 type Events = tokio_stream::Iter<std::vec::IntoIter<Result<VolumeEvent, Status>>>;
 
-/// The answers, and the requests that arrived.
+/// The scripted responses and recorded requests.
 #[derive(Default)]
 pub struct FakeVolumes {
-    /// The lists, one after the other; the last one stays.
+    /// The list responses, in order. The last one repeats.
     pub lists: Mutex<VecDeque<Result<ListVolumesResponse, Status>>>,
-    /// The error that refuses a move.
+    /// The error that rejects a move before it starts.
     pub move_refusal: Mutex<Option<Status>>,
-    /// The error that ends a move which has begun.
+    /// The error that fails a move after it has started.
     pub move_failure: Mutex<Option<Status>>,
-    /// The error that refuses a removal.
+    /// The error that rejects a removal.
     pub remove_refusal: Mutex<Option<Status>>,
-    /// The volumes that were removed, by their names in the engine.
+    /// The Docker names of the removed volumes.
     pub removed: Mutex<Vec<String>>,
 }
 
-/// A volume of `shop` on `n2`.
+/// Returns a volume of `shop` on `n2`.
 pub fn volume(source: &str, services: &[&str]) -> Volume {
     Volume {
         engine_name: format!("jaco_shop_{source}"),

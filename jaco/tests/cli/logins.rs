@@ -1,4 +1,4 @@
-//! Tests which servers get a token over the network, and which token they get.
+//! Tests which servers receive a token over the network, and which token they receive.
 
 use std::path::Path;
 use std::process::Command;
@@ -11,14 +11,14 @@ use crate::run::{by_stdin, jaco, run};
 const TOKEN: &str = "00112233445566778899aabbccddeeff00112233445566778899aabbccddeeff";
 const OTHER: &str = "ffeeddccbbaa99887766554433221100ffeeddccbbaa99887766554433221100";
 
-/// `cluster status` of a server that is dialled by this host name or address.
+/// Builds a `cluster status` command that dials the server by this hostname or address.
 fn status(server: &Remote, host: &str) -> Command {
     let mut command = jaco(&["cluster", "status", "--ca-fingerprint", &server.fingerprint]);
     command.args(["--server", &format!("{host}:{}", server.address.port())]);
     command
 }
 
-/// The `authorization` of each call since this function was called last.
+/// Returns the `authorization` header of each call since the last call to this function.
 fn authorizations(fake: &Fake) -> Vec<Option<String>> {
     std::mem::take(&mut *fake.script.authorizations.lock().unwrap())
 }
@@ -27,8 +27,8 @@ fn bearer(token: &str) -> Vec<Option<String>> {
     vec![Some(format!("Bearer {token}"))]
 }
 
-/// The connection to one node leads to another one of the same cluster, as if an attacker with
-/// that node's key had redirected it.
+/// The connection to one node reaches another node of the same cluster, as if an attacker with that node's key had
+/// redirected it.
 #[test]
 fn another_node_of_the_cluster_is_given_no_token() {
     let fake = Fake::start();
@@ -58,7 +58,8 @@ fn a_node_behind_a_tunnel_is_known_by_the_name_that_is_given() {
     assert_eq!((end.code, authorizations(&fake)), (0, bearer(TOKEN)), "{end:?}");
 }
 
-/// The certificate must have the host name that the user has typed, here `localhost`, and not the address behind it.
+/// The certificate must contain the hostname that the user typed, here `localhost`, rather than the address that it
+/// resolves to.
 #[test]
 fn a_host_name_counts_as_it_is_dialled() {
     let fake = Fake::start();
@@ -87,7 +88,7 @@ fn a_token_comes_from_a_file_or_from_standard_input() {
     assert_eq!(authorizations(&fake), []);
 }
 
-/// Imports a context; its certificate and key are the server's operator's.
+/// Imports a context, optionally with the certificate and key of the server's operator.
 fn import(home: &Path, server: &Remote, name: &str, token: Option<&str>, has_certificate: bool) {
     let operator = has_certificate.then_some(&server.operator);
     let file = json!({

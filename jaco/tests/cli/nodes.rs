@@ -1,4 +1,4 @@
-//! Tests `cluster init`, and how nodes join, are drained and are removed.
+//! Tests `cluster init`, and joining, draining and removing nodes.
 
 use std::os::unix::fs::PermissionsExt;
 
@@ -157,7 +157,7 @@ fn remove_waits_until_the_node_is_gone_and_says_what_moved() {
             "migrated": [{"replica_id": "shop-web-0", "from": "n2", "to": "n1"}]})
     );
     *fake.script.progress.lock().unwrap() = steps.into();
-    // A daemon without the watch is asked again and again.
+    // A daemon without the watch is polled instead.
     *fake.script.is_older.lock().unwrap() = true;
     let end = run(&mut jaco_at(&fake.socket(), &["node", "remove", "n2", "--force"]));
     assert!(end.stdout.starts_with("Removed node n2\n"), "{end:?}");

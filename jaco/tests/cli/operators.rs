@@ -1,4 +1,4 @@
-//! Tests operators' tokens and contexts, and commands over the network.
+//! Tests operator tokens, contexts, and commands over the network.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -53,7 +53,7 @@ fn a_limit_is_sent_so_that_an_older_daemon_issues_no_token() {
     assert_eq!((&json["role"], &json["deployments"]), (&json!("deployer"), &json!(["shop"])));
     let request = fake.script.issued.lock().unwrap().take().unwrap();
     assert_eq!((request.role, request.limit.unwrap().deployments), (0, vec!["shop".to_owned()]));
-    // The second is what a variable that is not set gives.
+    // The second case is what an unset shell variable produces.
     for (name, deployment, code) in
         [("for-old-daemon", "shop", "version_incompatible"), ("ci", "", "validation_failed")]
     {
@@ -120,7 +120,7 @@ fn tokens_are_listed_and_revoked() {
     assert_eq!(json, json!({"identity": "ci", "revoked_at": "2023-11-14T22:13:20Z"}));
 }
 
-/// A command line to a remote node, with the token in the environment.
+/// Builds a command for a remote node, with the token in the environment.
 fn remote(remote: &Remote, arguments: &[&str]) -> Command {
     let mut command = jaco(arguments);
     command.env("JACO_SERVER", remote.address.to_string()).env("JACO_TOKEN", TOKEN);
@@ -208,7 +208,7 @@ fn a_context_whose_only_node_is_removed_names_the_others() {
 #[test]
 fn a_context_is_not_replaced_by_that_of_another_operator_and_shows_its_end() {
     let now_ms = WallClock::now_ms(&SystemWallClock);
-    // An authority signs no certificate that begins before its own.
+    // A CA does not sign a certificate that is valid before its own.
     let authority = Authority::generate("c0ffee", now_ms - 500 * 24 * 3600 * 1000).unwrap();
     let home = tempfile::tempdir().unwrap();
     let path = home.path().join("import.yaml");

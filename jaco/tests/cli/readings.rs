@@ -1,4 +1,5 @@
-//! Tests how `apply` reads a project: which files, which variables, and what it keeps for a deployment that exists.
+//! Tests how `apply` parses a project: which files and variables it uses, and what it preserves for an existing
+//! deployment.
 
 use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
@@ -8,14 +9,14 @@ use jaco_proto::v1::GetDeploymentResponse;
 use crate::fake::Fake;
 use crate::run::{End, jaco_at, run};
 
-/// A project in a folder called `shop`, and a daemon that remembers what was applied.
+/// A project in a directory named `shop`, and a daemon that records what was applied.
 struct Shop {
     fake: Fake,
     folder: PathBuf,
     _parent: tempfile::TempDir,
 }
 
-/// The name and the compose text that an apply has sent, and how it has ended.
+/// The name and compose text that an apply sent, and the command's result.
 struct Sent {
     name: String,
     compose: String,

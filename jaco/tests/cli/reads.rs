@@ -1,4 +1,4 @@
-//! Tests the commands that only read.
+//! Tests the read-only commands.
 
 use jaco_proto::v1::{AuditEvent, DeploymentStatus, ReplicaState, StateChange};
 use serde_json::{Value, json};
@@ -114,7 +114,7 @@ fn top_shows_nodes_and_the_busiest_replicas_first() {
     );
     let json = run(&mut jaco_at(&fake.socket(), &["top", "--nodes", "-o", "json"])).json();
     assert_eq!((&json["nodes"][0]["processors"], &json["replicas"]), (&json!(0.5), &json!([])));
-    // In a pipe a watch prints one state after the other until the timeout.
+    // In piped output, a watch prints each state in turn until the timeout.
     let end = run(&mut jaco_at(&fake.socket(), &["top", "-w", "--timeout", "2500ms"]));
     assert!(end.code == 8 && end.stdout.matches("---\nNODE").count() == 1, "{end:?}");
 }

@@ -1,4 +1,4 @@
-//! Runs the binary.
+//! Runs the `jaco` binary in tests.
 
 use std::io::{Read, Write};
 use std::path::{Path, PathBuf};
@@ -7,21 +7,21 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
-/// A command line of the binary, with an empty environment.
+/// Builds a `jaco` command with an empty environment.
 pub fn jaco(arguments: &[&str]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_jaco"));
     command.args(arguments).env_clear().stdin(Stdio::null());
     command
 }
 
-/// A command line that talks to a socket.
+/// Builds a `jaco` command that connects to this socket.
 pub fn jaco_at(socket: &Path, arguments: &[&str]) -> Command {
     let mut command = jaco(arguments);
     command.env("JACO_SOCKET", socket);
     command
 }
 
-/// How a run ended.
+/// The exit code and output of a finished command.
 #[derive(Debug)]
 pub struct End {
     pub code: i32,
@@ -30,12 +30,12 @@ pub struct End {
 }
 
 impl End {
-    /// Standard output as one JSON value.
+    /// Parses standard output as one JSON value.
     pub fn json(&self) -> Value {
         serde_json::from_str(&self.stdout).unwrap_or_else(|error| panic!("{error}: {self:?}"))
     }
 
-    /// Standard error as the one JSON object of a failure.
+    /// Parses standard error as a single JSON error object.
     pub fn error(&self) -> Value {
         let value: Value = serde_json::from_str(&self.stderr).unwrap_or_else(|error| panic!("{error}: {self:?}"));
         assert_eq!(self.stderr.lines().count(), 1, "{self:?}");
@@ -61,7 +61,7 @@ pub fn by_stdin<'a>(command: &'a mut Command, token: &str) -> &'a mut Command {
     command.args(["--token-file", "-"]).stdin(reader)
 }
 
-/// Runs a command to its end.
+/// Runs a command to completion.
 pub fn run(command: &mut Command) -> End {
     command.output().unwrap().into()
 }
@@ -71,7 +71,7 @@ pub fn start(command: &mut Command) -> Child {
     command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap()
 }
 
-/// Reads standard output until it contains a text.
+/// Reads standard output until it contains `wanted`.
 pub fn read_until(child: &mut Child, wanted: &str) -> String {
     let stdout = child.stdout.as_mut().unwrap();
     let mut read = Vec::new();
@@ -84,7 +84,7 @@ pub fn read_until(child: &mut Child, wanted: &str) -> String {
     String::from_utf8(read).unwrap()
 }
 
-/// Waits for a condition, for ten seconds at most.
+/// Waits up to ten seconds for a condition.
 pub fn eventually(what: &str, mut holds: impl FnMut() -> bool) {
     let end = Instant::now() + Duration::from_secs(10);
     while !holds() {
@@ -93,7 +93,7 @@ pub fn eventually(what: &str, mut holds: impl FnMut() -> bool) {
     }
 }
 
-/// A directory with a `jaco.yaml` and a `compose.yml`.
+/// Creates a directory with a `jaco.yaml` and a `compose.yml`.
 pub fn project(jaco: &str, compose: &str) -> (tempfile::TempDir, PathBuf) {
     let directory = tempfile::tempdir().unwrap();
     std::fs::write(directory.path().join("jaco.yaml"), jaco).unwrap();
@@ -102,12 +102,12 @@ pub fn project(jaco: &str, compose: &str) -> (tempfile::TempDir, PathBuf) {
     (directory, path)
 }
 
-/// The smallest project.
+/// Creates a minimal project.
 pub fn small_project() -> (tempfile::TempDir, PathBuf) {
     project("deployment: shop\n", "services:\n  web:\n    image: web:1\n")
 }
 
-/// SIGINT, as Ctrl-C sends it.
+/// Sends SIGINT, as Ctrl-C does.
 pub fn interrupt(child: &Child) {
     let id = rustix::process::Pid::from_child(child);
     rustix::process::kill_process(id, rustix::process::Signal::INT).unwrap();

@@ -1,11 +1,11 @@
-//! Tests searches in the logs, their cursor, and purges.
+//! Tests log searches, their cursor, and purges.
 
 use jaco_proto::v1::{LogCursor, LogLine, LogLines, LogsResponse, logs_response};
 
 use crate::fake::{Fake, line};
 use crate::run::{eventually, interrupt, jaco_at, read_until, run, start};
 
-/// Lines of one millisecond, and the cursor after them.
+/// Returns lines with the same timestamp, and the cursor after them.
 fn stored(numbers: &[u64]) -> LogsResponse {
     let line = |number: &u64| LogLine {
         replica_id: "shop-web-0".into(),
@@ -64,7 +64,7 @@ fn following_goes_on_from_the_cursor_and_keeps_lines_of_the_same_millisecond() {
         let requests = fake.script.log_requests.lock().unwrap();
         requests.last().and_then(|request| request.search.as_ref()?.after.as_ref()?.next.get("series").copied())
     };
-    // The fake daemon ignores the cursor, and sends the line again.
+    // The fake daemon ignores the cursor and sends the line again.
     read_until(&mut child, "line 1\n[shop-web-0@n1] line 1\n");
     eventually("the client follows", || after(&fake) == Some(2));
     fake.stop();

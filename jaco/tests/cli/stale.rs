@@ -1,4 +1,4 @@
-//! Tests that answers of a node without a majority are marked.
+//! Tests that responses from a node without a quorum are marked as stale.
 
 use jaco_proto::v1::{DeploymentStatus, ReplicaState};
 use serde_json::{Value, json};

@@ -1,4 +1,4 @@
-//! Tests the output on a terminal.
+//! Tests terminal output.
 
 use std::fs::File;
 use std::io::{Read, Write};
@@ -14,12 +14,12 @@ use rustix::termios::{LocalModes, Winsize, tcgetattr, tcsetwinsize};
 use crate::fake::{FINGERPRINT, Fake, line, state};
 use crate::run::{eventually, jaco_at, small_project};
 
-/// A terminal of 60 columns and 30 lines: the side of the test, and the side of the program.
+/// Opens a 60x30 pseudo-terminal, and returns the test's side and the child process's side.
 pub fn terminal() -> (File, File) {
     terminal_of(60)
 }
 
-/// The same with another width.
+/// Like [`terminal`], with a different width.
 pub fn terminal_of(columns: u16) -> (File, File) {
     let ours = openpt(OpenptFlags::RDWR | OpenptFlags::NOCTTY).unwrap();
     grantpt(&ours).unwrap();
@@ -42,13 +42,13 @@ pub fn read_until(terminal: &mut File, wanted: &str) -> String {
     String::from_utf8_lossy(&read).into_owned()
 }
 
-/// Starts a watch with a keyboard.
+/// Starts a watch with keyboard input.
 fn watch(fake: &Fake, theirs: &File) -> Child {
     let mut command = jaco_at(&fake.socket(), &["status", "-w"]);
     on(&mut command, theirs).stdin(theirs.try_clone().unwrap()).stderr(Stdio::null()).spawn().unwrap()
 }
 
-/// Whether a terminal reads whole lines and shows what the user types, as shells need it.
+/// Returns whether a terminal is in canonical mode with echo, as shells expect.
 fn is_restored(terminal: &File) -> bool {
     tcgetattr(terminal).unwrap().local_modes.contains(LocalModes::ICANON | LocalModes::ECHO)
 }
@@ -132,7 +132,7 @@ fn apply_shows_what_each_replica_is_doing() {
 /// The end of the sequence that erases the rows above the cursor.
 const ERASE: &str = "A\x1b[J";
 
-/// The line that was written after the one with this text.
+/// Returns the line after the one that contains this text.
 fn line_after<'a>(text: &'a str, wanted: &str) -> &'a str {
     text.lines().skip_while(|line| !line.contains(wanted)).nth(1).unwrap_or_else(|| panic!("{text:?}"))
 }

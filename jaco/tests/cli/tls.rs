@@ -1,4 +1,4 @@
-//! Gives the fake daemon TLS, with its own authority and with certificates for a node and for operators.
+//! Provides TLS for the fake daemon, with its own CA and with node and operator certificates.
 
 use std::io;
 use std::pin::Pin;
@@ -15,7 +15,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tonic::transport::server::Connected;
 
-/// A new authority, and the acceptor of a node with this host name and this address.
+/// Returns a new CA, and the TLS acceptor for a node with this hostname and address.
 pub fn acceptor(hostname: &str, address: &str) -> (Authority, Acceptor) {
     let now_ms = SystemWallClock.now_ms();
     let authority = Authority::generate("c0ffee", now_ms).unwrap();
@@ -40,7 +40,8 @@ pub fn acceptor(hostname: &str, address: &str) -> (Authority, Acceptor) {
     (authority, acceptor.unwrap())
 }
 
-/// Certificate and key of an operator, PEM. The certificate began `begun` days ago, and is valid for `days` days.
+/// Returns an operator's certificate and key in PEM format. The certificate became valid `begun` days ago, for `days`
+/// days.
 pub fn operator(authority: &Authority, name: &str, (begun, days): (u64, u64)) -> (String, String) {
     const DAY: Duration = Duration::from_secs(24 * 3600);
     let key = PrivateKey::generate().unwrap();
@@ -55,7 +56,7 @@ pub fn operator(authority: &Authority, name: &str, (begun, days): (u64, u64)) ->
     (certificate.to_pem(), key.to_pem().to_string())
 }
 
-/// A connection after its handshake. If that failed, the first use of the connection is an error.
+/// Performs the TLS handshake. If it fails, the first use of the connection returns an error.
 pub async fn accept(acceptor: Acceptor, stream: io::Result<TcpStream>) -> io::Result<Secured> {
     Ok(Secured(acceptor.accept(stream?).await.ok()))
 }

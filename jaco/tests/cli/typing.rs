@@ -1,4 +1,4 @@
-//! Tests mistakes on the command line, and commands that users know from docker compose and kubectl.
+//! Tests command-line usage errors, and commands that users know from Docker Compose and kubectl.
 
 use jaco_proto::v1::{Deployment, DeploymentStatus, ReplicaState};
 
@@ -7,7 +7,7 @@ use crate::run::{End, jaco, jaco_at, run};
 
 const COMPOSE: &str = "services:\n  web:\n    image: web:1\n";
 
-/// A folder `My Shop` with these files, in a folder of its own.
+/// Creates a directory named `My Shop` with these files, inside its own temporary directory.
 fn folder(files: &[(&str, &str)]) -> (tempfile::TempDir, std::path::PathBuf) {
     let parent = tempfile::tempdir().unwrap();
     let folder = parent.path().join("My Shop");
@@ -20,11 +20,11 @@ fn folder(files: &[(&str, &str)]) -> (tempfile::TempDir, std::path::PathBuf) {
     (parent, folder)
 }
 
-/// Wrong command lines, each with its exit code and with parts of its error message.
+/// Invalid command lines, each with its exit code and parts of its error message.
 ///
-/// The folder has `compose.yml`, `blog/compose.yml`, `blog/jaco.yaml`, `empty/`, `pod.yml`,
-/// `wrong/jaco.yaml` (a compose file), `twice/jaco.yaml` with a key twice, `named.yml` with an invalid
-/// name, and `broken.yml`. The deployment `shop` with the service `web` runs.
+/// The directory contains `compose.yml`, `blog/compose.yml`, `blog/jaco.yaml`, `empty/`, `pod.yml`, `wrong/jaco.yaml`
+/// (a compose file), `twice/jaco.yaml` with a duplicate key, `named.yml` with an invalid name, and `broken.yml`. The
+/// deployment `shop` is running with the service `web`.
 const MISTAKES: &[(&str, i32, &[&str])] = &[
     ("", 2, &["a command is missing", "jaco help"]),
     ("frobnicate", 2, &["`jaco frobnicate` is no command", "jaco help"]),
@@ -95,7 +95,7 @@ fn each_mistake_gets_a_one_line_error_that_says_what_to_do() {
         let words: Vec<&str> = line.split_whitespace().collect();
         let end = run(jaco_at(&fake.socket(), &words).current_dir(&folder));
         assert_eq!((end.code, end.stdout.as_str()), (*code, ""), "jaco {line}: {end:?}");
-        // Without arguments the program also prints its help.
+        // Without arguments, `jaco` also prints its help.
         let errors: Vec<&str> =
             end.stderr.lines().filter(|line| !words.is_empty() || line.starts_with("Error")).collect();
         let [error] = errors.as_slice() else { panic!("jaco {line}: {end:?}") };
@@ -164,7 +164,7 @@ fn a_folder_is_taken_with_its_jaco_yaml_override_and_further_files() {
         (folder.as_path(), &["jaco.yaml"], Some("over")),
         (parent.path(), &["My Shop/"], Some("over")),
         (folder.as_path(), &["-f", "compose.yml", "-f", "prod.yml"], Some("prod")),
-        // As with compose, a file that is named comes without the override file. The routes of jaco.yaml stay.
+        // As in Docker Compose, naming a file disables the override file. The routes in jaco.yaml still apply.
         (folder.as_path(), &["compose.yml"], None),
     ] {
         let end = apply(&fake, directory, arguments);
@@ -175,7 +175,7 @@ fn a_folder_is_taken_with_its_jaco_yaml_override_and_further_files() {
             assert_eq!(compose.contains(name), hostname == Some(name), "{arguments:?}: {compose}");
         }
     }
-    // `--strict` is about the content of the files, and not about their choice.
+    // `--strict` applies to the content of the files, not to which files are selected.
     assert_eq!(apply(&fake, &folder, &["compose.yml", "--strict"]).code, 0);
 }
 

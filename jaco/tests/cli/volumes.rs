@@ -1,4 +1,4 @@
-//! Tests how volumes are listed, pruned and moved.
+//! Tests listing, pruning and moving volumes.
 
 use jaco_proto::v1::{ListVolumesResponse, Volume};
 use jaco_types::{ErrorCode, UserError};
@@ -118,7 +118,7 @@ fn a_move_whose_source_is_dead_blames_that_node_and_not_the_socket() {
     *volumes.move_failure.lock().unwrap() = Some(Status::unavailable("h2 protocol error"));
     let end = try_move();
     assert!(end.code != 0 && end.stderr.contains("jaco.sock broke"), "{end:?}");
-    // The source dies during the move, or has died just before it.
+    // The source node dies during the move, or just before it.
     for moment in [&volumes.move_failure, &volumes.move_refusal] {
         let dead = UserError::new(ErrorCode::Unreachable, "n2 does not answer").with("hostname", "n2");
         *moment.lock().unwrap() = Some(jaco_proto::to_status(&dead));

@@ -1,4 +1,4 @@
-//! Tests that text breaks between words on a terminal, and only there.
+//! Tests that text is wrapped between words on a terminal, and only there.
 
 use std::io::Read;
 use std::process::Command;
@@ -10,18 +10,18 @@ use crate::fake::{Fake, audit_event, line, state};
 use crate::run::{jaco, jaco_at, run, small_project};
 use crate::terminal::{read_until, terminal_of};
 
-/// A message of two lines, with a path and a command to copy.
+/// A message that spans two lines and contains a path and a command to copy.
 const REASON: &str = "it could not read /etc/storefront/production/settings.yaml, which another program has locked; \
                       `jaco get replica shop-web-0` tells everything about it";
 
-/// All that a command writes to a terminal of this width, without colours.
+/// Returns everything that a command writes to a terminal of this width, without colors.
 fn shown(mut command: Command, columns: u16) -> String {
     let (mut ours, theirs) = terminal_of(columns);
     command.stdout(theirs.try_clone().unwrap()).stderr(theirs).env("TERM", "xterm").env("NO_COLOR", "1");
     let mut child = command.spawn().unwrap();
     drop(command);
     let mut text = Vec::new();
-    // A terminal reports its end as an error.
+    // A pseudo-terminal reports EOF as an error.
     ours.read_to_end(&mut text).ok();
     child.wait().unwrap();
     String::from_utf8(text).unwrap().replace("\r\n", "\n")
@@ -86,7 +86,7 @@ fn warnings_and_notes_are_wrapped_and_warnings_in_json_are_not() {
     serde_json::from_str::<serde_json::Value>(json.lines().next().unwrap()).unwrap();
 }
 
-/// A cluster that has [`REASON`] in every place for a long text.
+/// Starts a cluster that has [`REASON`] in every field that can hold a long text.
 fn troubled() -> Fake {
     let fake = Fake::start();
     let mut status = state(DeploymentStatus::Pending, ReplicaState::Failed);
@@ -140,7 +140,7 @@ fn a_plan_hangs_below_its_signs() {
 fn progress_replaces_all_rows_of_a_wrapped_step() {
     let fake = Fake::start();
     let mut status = state(DeploymentStatus::Pending, ReplicaState::Pulling);
-    // With its indent it takes two rows.
+    // With its indentation, it takes two rows.
     let image = format!("registry.example/{}:1", "a".repeat(50));
     status.replicas[0].image.clone_from(&image);
     fake.script.change(status);

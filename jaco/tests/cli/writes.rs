@@ -1,4 +1,4 @@
-//! Tests the commands that change something.
+//! Tests the commands that make changes.
 
 use std::io::{BufRead, BufReader};
 use std::os::unix::fs::PermissionsExt;
@@ -296,7 +296,7 @@ fn a_change_to_no_replicas_waits_until_the_containers_are_gone() {
     assert_eq!(child.wait().unwrap().code(), Some(0));
 }
 
-/// The progress of a pull causes no event.
+/// Image pull progress produces no event.
 #[test]
 fn wait_asks_again_while_a_replica_pulls_also_without_a_terminal() {
     let (fake, (_directory, manifest)) = (Fake::start(), small_project());

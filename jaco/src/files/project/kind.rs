@@ -1,4 +1,4 @@
-//! Tells what a path that the user has named is: a folder, a `jaco.yaml` or a compose file.
+//! Detects whether a path argument is a directory, a `jaco.yaml` or a compose file.
 
 use std::path::Path;
 
@@ -8,7 +8,7 @@ use jaco_types::UserError;
 
 use super::path_text::{file_name, quote, wrong};
 
-/// The kinds of paths that a user can name.
+/// The kinds of path arguments.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Kind {
     Folder,
@@ -30,8 +30,7 @@ pub(super) fn kind_of(path: &str) -> Result<Kind, UserError> {
     Ok(kind_by_content(path, &text))
 }
 
-/// Tells the two kinds of files apart by their keys. The file's name decides when the keys do
-/// not, or when the text is invalid.
+/// Detects a file's kind from its keys. Falls back to the file name if the keys are ambiguous or the text is invalid.
 fn kind_by_content(path: &str, text: &[u8]) -> Kind {
     let by_name = if file_name(path).starts_with("jaco.") { Kind::Jaco } else { Kind::Compose };
     let Ok(node) = load(path, text, Budget::default()) else { return by_name };

@@ -1,4 +1,4 @@
-//! Names a deployment that has no `jaco.yaml`, as docker compose would name its project.
+//! Names a deployment that has no `jaco.yaml`, the same way that Docker Compose names a project.
 
 use std::path::Path;
 
@@ -9,14 +9,15 @@ use jaco_types::{DeploymentName, UserError};
 use super::path_text::{directory_of, wrong};
 use super::source::Source;
 
-/// The name that docker compose would give the project. Errors in the files are reported when they are read again. Then
-/// there is no name, or in the earlier reading the folder's, under which a deployment may exist.
+/// Returns the name that Docker Compose would give the project. Errors in the files are reported later, when they are
+/// read again. If there are errors, returns no name, or in the earlier parsing mode the directory name, under which a
+/// deployment may already exist.
 pub(super) fn name_in_files(
     files: &Source,
     request: &ProjectRequest,
     notes: &mut Vec<String>,
 ) -> Result<Option<String>, UserError> {
-    // The value that the variable will have is not known yet.
+    // The final value of the project name variable is not known yet.
     let mut request = ProjectRequest { project_name: Some("unnamed".to_owned()), ..request.clone() };
     let directory = directory_of(request.jaco_path.as_deref().unwrap_or_default());
     let Ok(read) = read_project(files, &request) else {
@@ -26,7 +27,7 @@ pub(super) fn name_in_files(
         });
     };
     if request.reading == Reading::Compose {
-        // With `-e` the variable only tells where compose has its data: the next apply would be without it.
+        // If set with `-e`, the variable only locates the Compose data, because the next apply would not have it.
         let lasting = request.variables.remove(PROJECT_VARIABLE).and_then(|_| read_project(files, &request).ok());
         if let Some(name) =
             lasting.as_ref().unwrap_or(&read).variables.get(PROJECT_VARIABLE).filter(|name| !name.is_empty())
@@ -48,13 +49,13 @@ pub(super) fn name_in_files(
     Ok(Some(name))
 }
 
-/// The name of a folder as it was typed, also if that is a link.
+/// Derives the name from the directory as the user typed it, without resolving symlinks.
 fn typed_name(current: Option<&str>, directory: &str) -> Option<String> {
     let typed = Path::new(current?).join(directory);
     Some(normalized(&typed.file_name()?.to_string_lossy())).filter(|name| !name.is_empty())
 }
 
-/// The `name` of a compose file.
+/// Validates the `name` of a compose file.
 fn checked_name(name: &Node) -> Result<String, UserError> {
     let accepted = DeploymentName::new(name.as_str().unwrap_or_default()).map_err(|error| {
         let place = format!("{}:{}:{}", name.at.file, name.at.line, name.at.column);
@@ -63,7 +64,7 @@ fn checked_name(name: &Node) -> Result<String, UserError> {
     Ok(accepted.to_string())
 }
 
-/// The name after a folder's real name, with links resolved.
+/// Derives the name from the directory's real name, with symlinks resolved.
 pub fn folders_name(directory: &str) -> Result<String, UserError> {
     let path = std::fs::canonicalize(if directory.is_empty() { "." } else { directory }).ok();
     let folder = path.as_deref().and_then(Path::file_name).map(|name| name.to_string_lossy().into_owned());
@@ -75,7 +76,7 @@ pub fn folders_name(directory: &str) -> Result<String, UserError> {
     Ok(name)
 }
 
-/// Turns a folder's name into a deployment's name, in the same way as docker compose.
+/// Normalizes a directory name into a deployment name, as Docker Compose does.
 fn normalized(folder: &str) -> String {
     let lower = folder.to_lowercase();
     let kept: String = lower.chars().filter(|c| matches!(c, 'a'..='z' | '0'..='9' | '_' | '-')).collect();

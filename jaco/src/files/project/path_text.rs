@@ -1,13 +1,13 @@
-//! Handles paths as the texts that the user has typed, so that messages repeat them unchanged. Pure.
+//! Manipulates paths as the strings that the user typed, so that messages show them unchanged.
 
 use jaco_types::{ErrorCode, UserError};
 
-/// The error for a path that cannot be deployed.
+/// Returns the error for a path that cannot be deployed.
 pub(super) fn wrong(message: &str, path: &str) -> UserError {
     UserError::new(ErrorCode::ValidationFailed, message).with("path", path)
 }
 
-/// A path in a message. It is never shortened, so that users can copy it.
+/// Quotes a path for a message. It is never shortened, so that users can copy it.
 pub(super) fn quote(path: &str) -> String {
     format!("`{path}`")
 }
@@ -16,7 +16,7 @@ pub(super) fn file_name(path: &str) -> &str {
     path.rsplit('/').next().unwrap_or(path)
 }
 
-/// The folder of a file; empty for a bare name.
+/// Returns the directory of a file, or an empty string for a bare name.
 pub(super) fn directory_of(path: &str) -> String {
     match path.rsplit_once('/') {
         Some(("", _)) => "/".to_owned(),

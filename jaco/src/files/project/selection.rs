@@ -1,4 +1,4 @@
-//! Defines the flags that choose the files and variables of a project.
+//! Defines the flags that select a project's files and variables.
 
 use std::path::Path;
 
@@ -9,46 +9,46 @@ use jaco_types::{DeploymentName, ErrorCode, UserError};
 use crate::files::shell;
 use crate::global::Environment;
 
-/// The arguments about files that `apply` and `validate` share.
+/// The file arguments that `apply` and `validate` share.
 #[derive(Debug, Clone, Default, Args)]
 pub struct Selection {
-    /// jaco.yaml, compose file or folder [default: this one].
+    /// jaco.yaml, compose file or directory [default: current directory].
     #[arg(value_hint = ValueHint::AnyPath)]
     path: Option<String>,
-    /// The same as PATH; several compose files are merged.
+    /// Same as PATH; multiple compose files are merged.
     #[arg(short, long, alias = "filename", value_name = "PATH", value_hint = ValueHint::AnyPath)]
     file: Vec<String>,
-    /// Compose file in place of the one by jaco.yaml.
+    /// Use this compose file instead of the one next to jaco.yaml.
     #[arg(long, value_name = "PATH", value_hint = ValueHint::FilePath)]
     pub compose: Vec<String>,
-    /// Make a second deployment of this name from the files.
+    /// Create a second deployment with this name.
     #[arg(short, long, value_name = "NAME")]
     pub project_name: Option<DeploymentName>,
-    /// Take in the services of this compose profile.
+    /// Enable this compose profile.
     #[arg(long, value_name = "NAME")]
     pub profile: Vec<String>,
-    /// Variable for the files; NAME alone: as in the shell.
+    /// Set a variable; NAME alone uses the shell's value.
     #[arg(short, long, value_name = "NAME[=VALUE]")]
     env: Vec<String>,
-    /// File of variables in place of the project's own.
+    /// Use this env file instead of the project's own.
     #[arg(long, value_name = "PATH", value_hint = ValueHint::FilePath)]
     env_file: Vec<String>,
-    /// Let the shell's variables win over those of files.
+    /// Let shell variables override those from files.
     #[arg(long)]
     pub shell_variables: bool,
-    /// How to read the files: compose, or earlier.
+    /// Parsing mode: compose or earlier.
     #[arg(long, value_name = "WAY", value_parser = parse_reading)]
     pub reading: Option<Reading>,
-    /// Refuse what would only be noted or warned of.
+    /// Treat notes and warnings as errors.
     #[arg(long)]
     pub strict: bool,
-    /// The files are read for the preview that `project_name` names.
+    /// Whether the files are read for the preview named by `project_name`.
     #[arg(skip)]
     pub is_preview: bool,
-    /// The paths that the preview gets although git does not track them.
+    /// Paths that the preview may read although git does not track them.
     #[arg(skip)]
     pub allowed_untracked: Vec<String>,
-    /// Its manifests may read files outside of the git working tree.
+    /// Whether the preview's manifests may read files outside the git working tree.
     #[arg(skip)]
     pub allows_outside: bool,
 }
@@ -58,14 +58,14 @@ fn parse_reading(word: &str) -> Result<Reading, &'static str> {
 }
 
 impl Selection {
-    /// Adds a path that was given by another option.
+    /// Adds a path from another option.
     pub fn add(&mut self, path: &str) {
         self.file.push(path.to_owned());
     }
 
-    /// The request to read the project, still without the paths of its files.
+    /// Returns the request to read the project, without the file paths yet.
     ///
-    /// Errors: `usage` for `-e NAME` when the shell has no such variable.
+    /// Fails with `usage` for `-e NAME` if that environment variable is not set.
     pub fn request(&self, environment: Environment<'_>) -> Result<ProjectRequest, UserError> {
         let variable = |given: &String| match given.split_once('=') {
             Some((name, value)) => Ok((name.to_owned(), value.to_owned())),
@@ -89,34 +89,34 @@ impl Selection {
         })
     }
 
-    /// The same, with the shell's values of these variables as if `-e` gave them.
+    /// Returns a copy that also sets these variables from the shell, as if they were passed with `-e`.
     pub fn with_shell_values(&self, names: &[String], environment: Environment<'_>) -> Selection {
         let given = names.iter().map(|name| format!("{name}={}", shell::value(name, environment).unwrap_or_default()));
         Selection { env: self.env.iter().cloned().chain(given).collect(), ..self.clone() }
     }
 
-    /// Whether `-e` gives this variable.
+    /// Returns whether `-e` sets this variable.
     pub fn gives(&self, variable: &str) -> bool {
         self.env.iter().any(|given| given.split('=').next() == Some(variable))
     }
 
-    /// The paths that the user has named by `PATH` and `--file`.
+    /// Returns the paths from `PATH` and `--file`.
     pub(super) fn paths(&self) -> impl Iterator<Item = &String> {
         self.path.iter().chain(&self.file)
     }
 
-    /// The same selection for a preview.
+    /// Returns the same selection for a preview.
     pub fn as_preview(&self) -> Selection {
         Selection { is_preview: true, ..self.clone() }
     }
 
-    /// Whether the user named files by `PATH` or `--file`, and not only by `--compose`.
+    /// Returns whether the user specified files with `PATH` or `--file`, rather than only with `--compose`.
     pub fn has_paths(&self) -> bool {
         self.path.is_some() || !self.file.is_empty()
     }
 }
 
-/// The current folder as the shell names it, with the links through which it has come there.
+/// Returns the current directory as the shell reports it, without resolving symlinks.
 fn current_folder(environment: Environment<'_>) -> Option<String> {
     let real = std::env::current_dir().ok()?;
     let typed = environment("PWD")

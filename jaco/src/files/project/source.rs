@@ -1,8 +1,8 @@
-//! Reads the files of a project from the disk, with a generated `jaco.yaml` in place of a missing or renamed one.
+//! Reads project files from disk, substituting a generated `jaco.yaml` if it is missing or the deployment is renamed.
 
 use jaco_manifest::{Disk, Files, ReadError};
 
-/// The disk, and at most one generated file.
+/// The file system, overlaid with at most one generated file.
 #[derive(Debug, Default)]
 pub struct Source {
     generated: Option<Generated>,
@@ -15,7 +15,7 @@ struct Generated {
 }
 
 impl Source {
-    /// The disk, on which the file at `path` seems to have this text.
+    /// Returns a source in which the file at `path` has this text.
     pub(super) fn with_file(path: &str, text: String) -> Self {
         Source { generated: Some(Generated { path: path.to_owned(), text }) }
     }

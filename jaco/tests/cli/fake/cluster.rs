@@ -1,4 +1,4 @@
-//! Answers the calls about the cluster, its nodes and its tokens.
+//! Handles the fake daemon's cluster, node and token calls.
 
 use super::*;
 
@@ -187,7 +187,7 @@ impl Tokens for Service {
     async fn issue(&self, request: Request<IssueTokenRequest>) -> Result<Response<IssueTokenResponse>, Status> {
         let request = request.into_inner();
         self.0.check_change(request.request_id.clone())?;
-        // As a daemon that does not know limits, which finds no role in such a request.
+        // Behave like a daemon without scoped token support, which finds no role in such a request.
         if request.identity == "for-old-daemon" && request.role() == Role::Unspecified {
             let error = jaco_types::UserError::new(jaco_types::ErrorCode::ValidationFailed, "role: unknown");
             return Err(jaco_proto::to_status(&error.with("field", "role")));
@@ -220,7 +220,7 @@ impl Tokens for Service {
         &self,
         request: Request<jaco_proto::v1::IssueLinkRequest>,
     ) -> Result<Response<jaco_proto::v1::IssueLinkResponse>, Status> {
-        // The test finds the hash that has arrived in the warning.
+        // Echo the received hash, so that the test can read it from the warning.
         Ok(Response::new(jaco_proto::v1::IssueLinkResponse {
             domain: "jaco.test".into(),
             certificate_problem: request.into_inner().code_hash,

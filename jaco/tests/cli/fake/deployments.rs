@@ -1,4 +1,4 @@
-//! Answers the calls about deployments, and those that report what happens.
+//! Handles the fake daemon's deployment, audit, node and watch calls.
 
 use super::*;
 
@@ -111,7 +111,7 @@ impl Deploy for Service {
         crate::exec::answer(&self.0, request.into_inner()).await.map(Response::new)
     }
 
-    /// The node n2 is away for the deployment `blog`.
+    /// For the deployment `blog`, node n2 is unreachable.
     async fn purge_logs(&self, request: Request<PurgeLogsRequest>) -> Result<Response<PurgeLogsResponse>, Status> {
         let request = request.into_inner();
         let purged = PurgedLogs { hostname: "n1".into(), lines: request.texts.len() as u64, ..Default::default() };

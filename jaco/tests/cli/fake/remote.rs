@@ -1,27 +1,27 @@
-//! Serves the fake daemon over TLS, on a port of the loopback address.
+//! Serves the fake daemon over TLS on a loopback port.
 
 use super::*;
 
-/// A port of a fake daemon for remote clients. Dropping this closes it.
+/// A fake daemon's TLS listener for remote clients. Dropping this closes it.
 pub struct Remote {
     pub address: std::net::SocketAddr,
-    /// PEM of the authority's certificate.
+    /// The CA certificate, in PEM format.
     pub authority: String,
-    /// Its fingerprint.
+    /// The CA fingerprint.
     pub fingerprint: String,
-    /// Certificate and key of an operator, PEM.
+    /// An operator's certificate and key, in PEM format.
     pub operator: (String, String),
     stop: Option<oneshot::Sender<()>>,
     thread: Option<JoinHandle<()>>,
 }
 
 impl Remote {
-    /// Serves the answers of a fake daemon over TLS, with a certificate for its real address.
+    /// Serves a fake daemon over TLS, with a certificate for its real address.
     pub fn start(fake: &Fake) -> Remote {
         Remote::of_node(fake, "n1", "127.0.0.1")
     }
 
-    /// The same, with a certificate for this host name and this address.
+    /// Like [`Self::start`], with a certificate for this hostname and address.
     pub fn of_node(fake: &Fake, hostname: &str, address: &str) -> Remote {
         let (authority, acceptor) = tls::acceptor(hostname, address);
         let (stop, stopped) = oneshot::channel();

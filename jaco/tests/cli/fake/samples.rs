@@ -1,8 +1,8 @@
-//! Makes the usual answers of the fake daemon.
+//! Builds the fake daemon's default responses.
 
 use jaco_proto::v1::*;
 
-/// Revision 5 of `shop`, attempt 8, at index 90.
+/// Returns the response for revision 5 of `shop`, attempt 8, at index 90.
 pub fn apply_answer() -> ApplyResponse {
     ApplyResponse {
         compose_volumes: Vec::new(),
@@ -21,7 +21,7 @@ pub fn apply_answer() -> ApplyResponse {
     }
 }
 
-/// The state of `shop` with one replica.
+/// Returns the status of `shop` with one replica.
 pub fn state(status: DeploymentStatus, replica: ReplicaState) -> StatusResponse {
     StatusResponse {
         deployments: vec![Deployment {
@@ -50,10 +50,10 @@ pub fn state(status: DeploymentStatus, replica: ReplicaState) -> StatusResponse 
     }
 }
 
-/// The fingerprint of the authority.
+/// The CA fingerprint.
 pub const FINGERPRINT: &str = "abababababababababababababababababababababababababababababababab";
 
-/// The only node.
+/// Returns the cluster's only node.
 pub fn member() -> NodeInfo {
     NodeInfo {
         hostname: "n1".into(),
@@ -66,7 +66,7 @@ pub fn member() -> NodeInfo {
     }
 }
 
-/// A log line.
+/// Returns a log line.
 pub fn line(text: &str) -> LogsResponse {
     let line = LogLine {
         replica_id: "shop-web-0".into(),
@@ -79,7 +79,7 @@ pub fn line(text: &str) -> LogsResponse {
     LogsResponse { event: Some(logs_response::Event::Line(line)) }
 }
 
-/// An event at this index.
+/// Returns an audit event at this Raft index.
 pub fn audit_event(raft_index: u64, kind: &str, payload: &[(&str, &str)]) -> AuditEvent {
     AuditEvent {
         r#type: kind.into(),

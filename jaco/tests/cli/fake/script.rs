@@ -1,78 +1,78 @@
-//! Holds what a test tells the fake daemon to answer, and what the daemon has received.
+//! Holds the responses that a test scripts for the fake daemon, and the requests that the daemon received.
 
 use super::*;
 
-/// The answers of the daemon, and the requests that it received.
+/// The daemon's scripted responses and recorded requests.
 #[derive(Default)]
 pub struct Script {
-    /// Errors that the next changes get before one succeeds.
+    /// Errors to return for the next changes, before one succeeds.
     pub refusals: Mutex<VecDeque<UserError>>,
-    /// Request ids of the changes that arrived, refused ones included.
+    /// The request IDs of all received changes, including rejected ones.
     pub request_ids: Mutex<Vec<RequestId>>,
-    /// The last `apply` that arrived.
+    /// The last `apply` request.
     pub applied: Mutex<Option<ApplyRequest>>,
     /// The number of dry runs of `apply` that arrived.
     pub dry_runs: Mutex<u32>,
-    /// The deployment that the caller may not see.
+    /// The deployment that the caller may not access.
     pub hidden: Mutex<Option<String>>,
-    /// The active revisions, by deployment.
+    /// The active revisions, keyed by deployment.
     pub active: Mutex<BTreeMap<String, GetDeploymentResponse>>,
-    /// The answer to `apply`.
+    /// The response to `apply`.
     pub apply: Mutex<ApplyResponse>,
-    /// The state; `None` is `deployment_not_found`.
+    /// The deployment status. `None` means `deployment_not_found`.
     pub status: Mutex<Option<StatusResponse>>,
-    /// Log events; the stream goes on for ever when the request asks to follow.
+    /// Log events. The stream stays open if the request follows.
     pub logs: Mutex<Vec<LogsResponse>>,
-    /// Log streams end after their lines, also when the request asks to follow.
+    /// Whether log streams end after their lines, even if the request follows.
     pub logs_end: Mutex<bool>,
-    /// Sizes of the terminal of `exec`.
+    /// The terminal sizes received by `exec`.
     pub exec_sizes: Mutex<Vec<TerminalSize>>,
-    /// The requests of `logs`.
+    /// The `logs` requests.
     pub log_requests: Mutex<Vec<LogsRequest>>,
-    /// The audit log; following goes on for ever after it.
+    /// The audit log. A followed stream stays open after it.
     pub audit: Mutex<Vec<AuditEvent>>,
-    /// The requests of `audit`.
+    /// The `audit` requests.
     pub audit_requests: Mutex<Vec<AuditQueryRequest>>,
-    /// The answer to `backup`.
+    /// The response to `backup`.
     pub backup: Mutex<Vec<BackupResponse>>,
-    /// The last request of `cluster init`.
+    /// The last `cluster init` request.
     pub init: Mutex<Option<InitRequest>>,
-    /// How many more requests for the status are answered with "no cluster".
+    /// How many more status requests report that there is no cluster.
     pub beginning: Mutex<usize>,
-    /// The last request of `node join`.
+    /// The last `node join` request.
     pub joined: Mutex<Option<NodeJoinRequest>>,
-    /// The last request of `node issue-join-token`.
+    /// The last `node issue-join-token` request.
     pub join_token: Mutex<Option<IssueJoinTokenRequest>>,
-    /// The last request of `token issue`.
+    /// The last `token issue` request.
     pub issued: Mutex<Option<IssueTokenRequest>>,
-    /// The last request of `node remove`.
+    /// The last `node remove` request.
     pub removed: Mutex<Option<NodeRemoveRequest>>,
-    /// The progress of a node operation, one answer after the other; the last one stays.
+    /// The progress responses of a node operation, in order. The last one repeats.
     pub progress: Mutex<VecDeque<NodeProgressResponse>>,
-    /// The `authorization` of each call that came over TLS.
+    /// The `authorization` header of each call over TLS.
     pub authorizations: Mutex<Vec<Option<String>>>,
-    /// Whether `cluster status` never gets an answer.
+    /// Whether `cluster status` never responds.
     pub hangs: Mutex<bool>,
-    /// How long the daemon has been without a majority, as answers to reads say; milliseconds.
+    /// How long the daemon has been without a quorum, in milliseconds, as reported in read responses.
     pub stale: Mutex<Option<u64>>,
     /// The nodes of the cluster.
     pub members: Mutex<Vec<NodeInfo>>,
-    /// The diagnostics of each node, by host name. A node that is missing here does not answer.
+    /// Each node's diagnostics, keyed by hostname. A node that is not listed does not respond.
     pub diagnoses: Mutex<BTreeMap<String, Vec<DiagnosticFile>>>,
-    /// Whether watches end after their first status, as remote ones do on a node without a majority.
+    /// Whether watches end after their first status, as remote watches do on a node without a quorum.
     pub is_cut_off: Mutex<bool>,
-    /// Whether this is a daemon of the release before, which cannot watch the status.
+    /// Whether to act as a daemon from the previous release, which cannot watch the status.
     pub is_older: Mutex<bool>,
-    /// The latest upgrade that was requested.
+    /// The most recently requested upgrade.
     pub upgrade: Mutex<Option<Upgrade>>,
-    /// The answers about volumes.
+    /// The responses to volume calls.
     pub volumes: Arc<FakeVolumes>,
     events: Mutex<Option<broadcast::Sender<()>>>,
     watchers: Mutex<usize>,
 }
 
 impl Script {
-    /// A cluster of one node, without deployments.
+    /// Creates a one-node cluster without deployments.
     pub(super) fn new() -> Script {
         Script {
             apply: Mutex::new(apply_answer()),
@@ -83,23 +83,23 @@ impl Script {
         }
     }
 
-    /// Sets the state, and sends an event to all watches. `None`: the deployment is gone.
+    /// Sets the status and notifies all watches. `None` means that the deployment was deleted.
     pub fn change(&self, status: impl Into<Option<StatusResponse>>) {
         *self.status.lock().unwrap() = status.into();
         self.events.lock().unwrap().as_ref().unwrap().send(()).ok();
     }
 
-    /// Ends every watch and refuses new ones.
+    /// Closes every watch and rejects new ones.
     pub fn end_watches(&self) {
         *self.events.lock().unwrap() = None;
     }
 
-    /// How many watches were begun.
+    /// Returns how many watches were started.
     pub fn watchers(&self) -> usize {
         *self.watchers.lock().unwrap()
     }
 
-    /// Begins a watch: an item for each change.
+    /// Starts a watch, which yields an item for each change.
     pub(super) fn watch(&self) -> Result<BroadcastStream<()>, Status> {
         let events = self.events.lock().unwrap().as_ref().map(broadcast::Sender::subscribe);
         let events = events.ok_or_else(|| Status::unavailable("going away"))?;
@@ -112,7 +112,7 @@ impl Script {
         self.authorizations.lock().unwrap().push(value);
     }
 
-    /// The answer to a read, marked as out of date if `stale` is set.
+    /// Wraps a read response, marking it as stale if `stale` is set.
     pub(super) fn read<T>(&self, answer: T) -> Response<T> {
         let mut response = Response::new(answer);
         if let Some(millis) = *self.stale.lock().unwrap() {

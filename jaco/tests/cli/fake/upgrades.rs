@@ -1,4 +1,4 @@
-//! Answers the calls about upgrades. A requested upgrade succeeds at once.
+//! Handles the fake daemon's upgrade calls. A requested upgrade succeeds immediately.
 
 use super::*;
 
