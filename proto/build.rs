@@ -40,7 +40,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     std::fs::write(out.join("calls.rs"), format!("&{calls:?}"))?;
     std::fs::write(out.join("rpc.rs"), services.into_iter().map(rpc_module).collect::<String>())?;
     // BTreeMap: maps are printed in sorted key order.
-    // Bytes: messages between members are passed on as they came, and records as the store holds them.
+    // Bytes: messages between members are forwarded unchanged, and records are sent as the store holds them.
     let configured = tonic_prost_build::configure().btree_map(".").bytes(".jaco.v1.PeerMessage");
     // These requests carry secrets.
     let configured = configured.skip_debug([
@@ -66,7 +66,7 @@ fn path(service: &ServiceDescriptorProto, method: &MethodDescriptorProto) -> Str
     format!("/jaco.v1.{}/{}", service.name(), method.name())
 }
 
-/// The source of a module with an `Rpc` constant for each method of the service.
+/// Generates the source of a module with an `Rpc` constant for each method of the service.
 fn rpc_module(service: &ServiceDescriptorProto) -> String {
     let message = |name: &str, is_stream: bool| {
         let name = name.replace(".jaco.v1.", "crate::v1::");

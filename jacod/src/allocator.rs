@@ -1,4 +1,4 @@
-//! Chooses the allocator, and has it give freed memory back to the system (docs/adr/0007).
+//! Selects the memory allocator, and makes it return freed memory to the system (docs/adr/0007).
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::convert::Infallible;
@@ -14,19 +14,21 @@ use crate::stop_order::FREED_MEMORY;
 #[global_allocator]
 static ALLOCATOR: BySize = BySize;
 
-/// mimalloc keeps larger blocks in pages of 4 MiB, one for each size and thread. A few buffers that come and go soon touch all of them.
+/// mimalloc keeps larger blocks in 4 MiB pages, one per size class and thread. A few short-lived buffers would soon
+/// touch all of them.
 const LARGEST_SMALL_BYTES: usize = 80 << 10;
 
-/// Gives small blocks from mimalloc: commits and proxied requests are many of them, freed on other threads than made on. Large ones come
-/// from the system's allocator.
+/// Allocates small blocks from mimalloc, and large blocks from the system allocator. Commits and proxied requests
+/// allocate many small blocks, and free them on other threads.
 struct BySize;
 
 fn is_small(bytes: usize) -> bool {
     bytes <= LARGEST_SMALL_BYTES
 }
 
-// SAFETY: a block is freed and resized with the size that it was made with, so it always returns to the allocator that it came from.
-#[allow(unsafe_code)] // The trait is unsafe. Each call passes on what its caller has promised.
+// SAFETY: a block is freed and resized with the size that it was allocated with, so it always returns to the allocator
+// that it came from.
+#[allow(unsafe_code)] // The trait is unsafe. Each call forwards its caller's guarantees.
 unsafe impl GlobalAlloc for BySize {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         unsafe { if is_small(layout.size()) { MiMalloc.alloc(layout) } else { System.alloc(layout) } }
@@ -56,10 +58,10 @@ unsafe impl GlobalAlloc for BySize {
     }
 }
 
-/// A busy daemon takes the same pages again, so it must not lose them often.
+/// A busy daemon reuses the same pages, so they must not be released too often.
 const TICK: Duration = Duration::from_secs(10);
 
-#[allow(unsafe_code)] // They have no safe wrappers. `mallopt` is called before there are threads; any thread may call the others.
+#[allow(unsafe_code)] // They have no safe wrappers. `mallopt` is called before any threads start; any thread may call the others.
 unsafe extern "C" {
     safe fn mi_collect(force: bool);
     #[cfg(target_env = "gnu")]
@@ -68,7 +70,8 @@ unsafe extern "C" {
     safe fn mallopt(option: c_int, value: c_int) -> c_int;
 }
 
-/// Left to itself, glibc keeps twice the largest block that it has seen for each thread, and `malloc_trim` does not take that back.
+/// Limits the free memory that glibc retains. By default, it keeps twice the largest block seen per thread, which
+/// `malloc_trim` does not release.
 pub(crate) fn limit_kept_memory() {
     #[cfg(target_env = "gnu")]
     {
@@ -79,7 +82,8 @@ pub(crate) fn limit_kept_memory() {
     }
 }
 
-/// Both allocators give free pages back only while they free further ones. So an idle daemon would keep those of its last work.
+/// Releases free pages periodically. Both allocators release pages only while freeing others, so an idle daemon would
+/// keep the memory from its last work.
 pub(crate) fn spawn(supervisor: &Supervisor) {
     supervisor.spawn_loop(LoopSpec::new(FREED_MEMORY, TICK), Wake::new(), |_: TaskContext| async {
         mi_collect(true);

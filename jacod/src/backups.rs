@@ -1,4 +1,4 @@
-//! Gives the backups in a repository this node's engine and its files, and runs their schedule.
+//! Connects repository backups to this node's container runtime and files, and runs the backup schedule.
 
 use std::fs::File;
 use std::io::{BufWriter, Write};
@@ -23,10 +23,11 @@ use jaco_volumes::{Call, Pieces};
 use crate::VERSION;
 use crate::stop_order::BACKUPS;
 
-/// Schedules count in minutes.
+/// Schedules have a resolution of one minute.
 const TICK: Duration = Duration::from_secs(10);
 
-/// It is a service and no loop, as the watchdog would take a backup of hours for a pass that hangs.
+/// Starts the backup schedule. It is a service and not a control loop, because the watchdog would treat a backup that
+/// takes hours as a hung pass.
 pub(crate) fn spawn(supervisor: &Supervisor, backups: &Backups) {
     let backups = backups.clone();
     supervisor.spawn_service(BACKUPS, OnExit::Restart(Backoff::default()), move |context| {

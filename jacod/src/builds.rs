@@ -1,4 +1,4 @@
-//! Gives the builder its folders and the means to measure the machine's memory, and runs the cleanup of its cache.
+//! Configures the image builder with its directories and a host memory probe, and runs the build cache cleanup.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,7 +20,8 @@ pub(crate) fn builder(config: &Config) -> Builder {
     Builder::new(Options { memory, ..Options::new(config.hostname.clone(), directory, private, socket) })
 }
 
-/// A service, as an old engine may take longer for its answer than a pass of a loop may.
+/// Starts the cache cleanup. It is a service, because an old Docker daemon may take longer to respond than a control
+/// loop pass is allowed to.
 pub(crate) fn spawn(supervisor: &Supervisor, builder: &Arc<Builder>) {
     let builder = Arc::clone(builder);
     supervisor.spawn_service(CACHE_TASK, OnExit::Restart(Default::default()), move |context| {

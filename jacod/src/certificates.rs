@@ -1,4 +1,4 @@
-//! Connects the issuer of certificates with the ingress of every node, and the ingress with this node's key.
+//! Connects the certificate issuer to every node's ingress, and gives the ingress access to this node's key.
 
 use std::io;
 use std::net::SocketAddr;
@@ -14,7 +14,7 @@ use jaco_ingress::{Ingress, Unseal};
 use jaco_state::{BoxFuture, Store, View};
 use jaco_types::{Deployment, DeploymentName, DeploymentRevision, Domain, HTTP_PORT, NodeId, RouteSpec};
 
-/// A node that has not applied a challenge after this time counts as unreachable.
+/// A node that has not applied a challenge within this time counts as unreachable.
 pub(crate) const ROUTES_WAIT: Duration = Duration::from_secs(10);
 
 pub(crate) struct ClusterSurroundings {
@@ -43,7 +43,8 @@ impl Surroundings for ClusterSurroundings {
         Box::pin(async move {
             match tokio::net::lookup_host((domain.as_str(), HTTP_PORT)).await {
                 Ok(addresses) => Ok(addresses.collect()),
-                // The standard library has only the text of EAI_NONAME. With another text the order is merely not held back.
+                // The standard library exposes EAI_NONAME only as text. If the text differs, the order is merely not
+                // delayed.
                 Err(error) if error.to_string().ends_with("Name or service not known") => {
                     Err(io::ErrorKind::NotFound.into())
                 }
@@ -58,7 +59,7 @@ pub(crate) struct NodeKey(pub(crate) Sealing);
 
 impl Unseal for NodeKey {
     fn keyring(&self, view: &View) -> Keyring {
-        // The ingress logs each value that it then cannot open.
+        // The ingress then logs each value that it cannot decrypt.
         self.0.keyring(view).unwrap_or_default()
     }
 

@@ -1,9 +1,10 @@
-//! Reads `jacod.yaml`, and checks it as a whole before anything starts. Unknown keys are refused.
+//! Reads `jacod.yaml` and validates all of it before anything starts. Unknown keys are rejected.
 //!
-//! The result is either a [`Config`] in which every value has passed its rule, or a list of all problems. The file is
-//! not read again while the daemon runs.
+//! The result is either a fully validated [`Config`] or a list of all errors. The file is not reloaded while the daemon
+//! runs.
 //!
-//! `file` has the keys and their defaults, `check` the rules, and `write` the way back to text.
+//! `file` defines the keys and their defaults, `check` validates them, and `write` serializes a configuration back to
+//! YAML.
 
 mod address;
 mod binds;
@@ -31,7 +32,7 @@ pub(crate) use address::{Earlier, Interface, candidates, choose_address, interfa
 pub(crate) use cluster::ClusterSettings;
 pub(crate) use file::default_path;
 
-/// The level of the daemon's log.
+/// The daemon's log level.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum LogLevel {
     /// Everything.
@@ -45,7 +46,7 @@ pub(crate) enum LogLevel {
 }
 
 impl LogLevel {
-    /// The word used in the file.
+    /// Returns the name used in the configuration file.
     pub(crate) fn as_str(self) -> &'static str {
         match self {
             LogLevel::Debug => "debug",
@@ -55,7 +56,7 @@ impl LogLevel {
         }
     }
 
-    /// The level with this word.
+    /// Parses a level name.
     pub(crate) fn parse(text: &str) -> Option<Self> {
         match text {
             "debug" => Some(LogLevel::Debug),
@@ -67,62 +68,62 @@ impl LogLevel {
     }
 }
 
-/// The configuration in force.
+/// The effective configuration.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Config {
-    /// Everything the daemon keeps.
+    /// The directory for all of the daemon's persistent data.
     pub(crate) data_dir: PathBuf,
-    /// Address of the API over TLS, for operators and joining nodes.
+    /// The address of the TLS API, for operators and joining nodes.
     pub(crate) listen_addr: SocketAddr,
-    /// Address for the traffic between nodes: consensus and sessions.
+    /// The address for traffic between nodes: consensus and sessions.
     pub(crate) cluster_addr: SocketAddr,
-    /// Whether the address of these two was chosen among the machine's, and is not from the file.
+    /// Whether the host part of these two addresses was selected automatically, and not set in the file.
     pub(crate) is_address_chosen: bool,
-    /// The address at which others reach the two, if the machine itself does not have it.
+    /// The address at which other hosts reach these two ports, if it is not assigned to this host.
     pub(crate) advertise_ip: Option<IpAddr>,
-    /// Other names and addresses that clients reach this node by; they are in its certificate.
+    /// Additional DNS names and addresses that clients use to reach this node. They are included in its certificate.
     pub(crate) public_names: Vec<PublicName>,
     /// The control socket.
     pub(crate) unix_socket: PathBuf,
-    /// Port of the mesh.
+    /// The mesh UDP port.
     pub(crate) wg_port: u16,
-    /// Whether the userspace mesh device moves large segments.
+    /// Whether the userspace mesh device uses segmentation offload.
     pub(crate) mesh_offload: bool,
-    /// Level of the log.
+    /// The log level.
     pub(crate) log_level: LogLevel,
-    /// Pool that container subnets are cut from; fixed at init.
+    /// The pool from which container subnets are allocated; fixed at `cluster init`.
     pub(crate) ipam_pool: Ipv4Net,
-    /// Addresses of the mesh; fixed at init.
+    /// The range of mesh addresses; fixed at `cluster init`.
     pub(crate) mesh_cidr: Ipv4Net,
-    /// Interval of the pressure samples.
+    /// The sampling interval for CPU and memory utilization.
     pub(crate) node_status_interval: Duration,
-    /// The ACME settings with which a cluster begins.
+    /// The initial ACME settings of a new cluster.
     pub(crate) acme: AcmeSettings,
-    /// The file from which the root in `acme` was read.
+    /// The file from which the root certificate in `acme` was read.
     pub(crate) acme_ca_root: Option<PathBuf>,
-    /// The program that sets the records of DNS-01.
+    /// The executable that sets DNS-01 challenge records.
     pub(crate) acme_dns_hook: Option<PathBuf>,
-    /// Proxies in front of this node, which may name their clients.
+    /// Proxies in front of this node, which are trusted to report client addresses.
     pub(crate) trusted_proxies: Vec<IpNet>,
-    /// `None`: requests are not logged.
+    /// `None` disables the access log.
     pub(crate) access_log: Option<AccessLogOptions>,
-    /// The port on which the resolver listens. Containers ask at port 53 all the same.
+    /// The port on which the resolver listens. Containers still send their queries to port 53.
     pub(crate) dns_port: u16,
-    /// Upstream resolvers; empty: the host's.
+    /// The upstream DNS servers; empty to use the host's.
     pub(crate) dns_forwarders: Vec<SocketAddr>,
-    /// Deadline of one upstream.
+    /// The timeout for each upstream server.
     pub(crate) dns_forwarder_timeout: Duration,
-    /// Silence after which a node is down, for a cluster that begins here.
+    /// How long a node can be unresponsive before it is down, for a cluster that is created on this node.
     pub(crate) node_down_after: Duration,
-    /// Bytes of records from which on an operator's changes must not make the store larger.
+    /// The cluster state size, in bytes, at which operator changes may no longer increase it.
     pub(crate) store_quota: u64,
-    /// Bytes of blobs from which on uploads are refused.
+    /// The total blob size, in bytes, at which uploads are rejected.
     pub(crate) blob_quota: u64,
-    /// Bytes that the stored logs of containers may take.
+    /// The disk space for stored container logs, in bytes.
     pub(crate) log_quota: u64,
-    /// How long their lines are kept.
+    /// How long container log lines are retained.
     pub(crate) log_retention: Duration,
-    /// The server that gets these lines, too.
+    /// The server to which container logs are also sent.
     pub(crate) log_export: Option<jaco_logs::ExportSettings>,
     /// The node's name.
     pub(crate) hostname: Hostname,
@@ -130,30 +131,32 @@ pub(crate) struct Config {
     pub(crate) http_addr: SocketAddr,
     /// The ingress's HTTPS listener.
     pub(crate) https_addr: SocketAddr,
-    /// Whether routes and published ports answer over IPv6 too; `None`: as is usual in the cluster.
+    /// Whether routes and published ports also serve IPv6; `None` uses the cluster's default.
     pub(crate) ipv6: Option<bool>,
-    /// The engine's socket.
+    /// The Docker socket.
     pub(crate) docker_socket: PathBuf,
-    /// Paths that every deployment may bind on this node.
+    /// Host paths that any deployment may bind-mount on this node.
     pub(crate) allowed_binds: BTreeSet<String>,
     /// The generic resources that replicas can reserve on this node.
     pub(crate) resources: jaco_types::Amounts,
-    /// How long a new container without a health check must live during a rollout, unless its service sets `monitor`.
+    /// How long a new container without a health check must keep running during a rollout, unless its service sets
+    /// `monitor`.
     pub(crate) default_monitor: Duration,
-    /// Local address of `/metrics` and `/ready`.
+    /// The loopback address that serves `/metrics` and `/ready`.
     pub(crate) metrics_addr: SocketAddr,
-    /// Newest feature level that this daemon supports. Not in the file: it is that of its version, unless an upgrade is rehearsed.
+    /// The highest feature level that this daemon supports. Not in the file: it depends on the version, except in
+    /// upgrade tests.
     pub(crate) feature_level: u32,
-    /// The version that the daemon reports. Not a key of the file.
+    /// The version that the daemon reports. Not in the file.
     pub(crate) version: String,
-    /// Validity of a renewed node certificate. Not in the file: it is shorter only in tests.
+    /// The validity period of a renewed node certificate. Not in the file: only tests shorten it.
     pub(crate) certificate_validity: Duration,
 }
 
-/// Why there is no configuration.
+/// Why the configuration cannot be loaded.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ConfigError {
-    /// The file exists and cannot be read.
+    /// The file exists but cannot be read.
     #[error("{path}: cannot be read")]
     Unreadable {
         /// The file.
@@ -162,68 +165,69 @@ pub(crate) enum ConfigError {
         #[source]
         source: std::io::Error,
     },
-    /// The file is not valid; one line for each problem.
+    /// The file is invalid. The message has one line per error.
     #[error("{path}: {}", problems.join("\n  "))]
     Invalid {
         /// The file.
         path: PathBuf,
-        /// Every problem, each naming its key.
+        /// Every error, each prefixed with its key.
         problems: Vec<String>,
     },
 }
 
-/// Facts about the machine that the rules need besides the file.
+/// The host properties that validation needs in addition to the file.
 #[derive(Debug, Clone)]
 pub(crate) struct Surroundings {
-    /// The system's host name.
+    /// The system hostname.
     pub(crate) system_hostname: String,
-    /// The node's interfaces.
+    /// The host's network interfaces.
     pub(crate) interfaces: Vec<Interface>,
     /// `JACO_LOG`.
     pub(crate) log_override: Option<String>,
 }
 
 impl Config {
-    /// Reads and checks the file; a missing file means the defaults.
+    /// Reads and validates the file. If it is missing, the defaults apply.
     pub(crate) fn load(path: &Path, surroundings: &Surroundings) -> Result<Config, ConfigError> {
         let unreadable = |source| ConfigError::Unreadable { path: path.to_owned(), source };
         let text = jaco_fs::if_present(std::fs::read_to_string(path)).map_err(unreadable)?.unwrap_or_default();
         Config::parse(&text, surroundings).map_err(|problems| ConfigError::Invalid { path: path.to_owned(), problems })
     }
 
-    /// Checks a file's text.
+    /// Parses and validates the contents of a file.
     pub(crate) fn parse(text: &str, surroundings: &Surroundings) -> Result<Config, Vec<String>> {
         check::check(file::read(text)?, surroundings)
     }
 
-    /// Takes the data directory that `JACO_DATA_DIR` names, for the commands that work on one without a daemon.
+    /// Uses the data directory from `JACO_DATA_DIR`, if set. For commands that work on a data directory without a
+    /// daemon.
     pub(crate) fn override_data_dir(&mut self) {
         if let Some(path) = std::env::var_os("JACO_DATA_DIR").filter(|path| !path.is_empty()) {
             self.data_dir = path.into();
         }
     }
 
-    /// `listen_addr` or `cluster_addr` as other machines reach it.
+    /// Returns `listen_addr` or `cluster_addr` as other hosts reach it.
     pub(crate) fn advertised(&self, bound: SocketAddr) -> SocketAddr {
         (self.advertise_ip.unwrap_or(bound.ip()), bound.port()).into()
     }
 
-    /// A driver for the engine.
+    /// Returns a Docker client.
     pub(crate) fn engine(&self) -> Arc<DockerEngine> {
         Arc::new(DockerEngine::new(self.docker_socket.display().to_string()))
     }
 
-    /// The socket of the network helper, beside the control socket.
+    /// Returns the network helper's socket, which is next to the control socket.
     pub(crate) fn helper_socket(&self) -> PathBuf {
         self.unix_socket.with_file_name("network.sock")
     }
 
-    /// The socket by which systemd starts the upgrade helper.
+    /// Returns the socket that makes systemd start the upgrade helper.
     pub(crate) fn upgrade_socket(&self) -> PathBuf {
         self.unix_socket.with_file_name("upgrade.sock")
     }
 
-    /// The configuration in force, as the text of a file that means the same.
+    /// Serializes the effective configuration as an equivalent file.
     pub(crate) fn to_yaml(&self) -> String {
         write::to_yaml(self)
     }

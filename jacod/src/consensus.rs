@@ -1,4 +1,4 @@
-//! Starts and joins clusters for the API, and reports the state of consensus.
+//! Initializes and joins clusters on behalf of the API, and reports the consensus status.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,16 +15,16 @@ use crate::config::Config;
 use crate::own_address;
 use crate::own_node::own_record;
 
-/// This node's part in the consensus of its cluster.
+/// This node's participation in its cluster's consensus.
 pub(crate) struct ClusterConsensus {
     pub(crate) replicated_store: ReplicatedStore,
     pub(crate) config: Config,
     pub(crate) clock: Arc<dyn Clock>,
-    /// The sessions of all nodes, while this one leads.
+    /// The sessions of all nodes, while this node is the leader.
     pub(crate) sessions: SessionTable,
-    /// Cancelled when every part of the daemon has to be built anew.
+    /// Canceled when all daemon components must be rebuilt.
     pub(crate) rebuild: CancellationToken,
-    /// Cancelled when this machine has to forget its cluster.
+    /// Canceled when this host must forget its cluster.
     pub(crate) removed: CancellationToken,
 }
 
@@ -32,7 +32,7 @@ fn as_millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// This machine as it founds or joins a cluster.
+/// Describes this host for creating or joining a cluster.
 pub(crate) fn joining_machine(config: &Config, store: &ReplicatedStore, clock: Arc<dyn Clock>) -> JoiningMachine {
     let cluster = ClusterMeta {
         cluster_id: String::new(),
@@ -49,7 +49,7 @@ pub(crate) fn joining_machine(config: &Config, store: &ReplicatedStore, clock: A
         store: store.clone(),
         data_dir: config.data_dir.clone(),
         node: own_record(config, store.node_id(), 0),
-        // Routes that cannot be read are reported once the node is in its cluster.
+        // A failure to read the routes is reported once the node is in its cluster.
         host_routes: jaco_network::host_routes(&cluster).unwrap_or_default(),
         cluster,
         acme: config.acme.clone(),
@@ -118,7 +118,7 @@ impl Consensus for ClusterConsensus {
         let own = self.replicated_store.self_check().borrow().sighting();
         sightings.extend(own.map(|sighting| (self.replicated_store.node_id(), sighting)));
         ConsensusStatus {
-            // Without a majority no leader is reported, even if raft still names one.
+            // Report no leader without a quorum, even if Raft still has one.
             leader: if quorum { status.leader } else { None },
             index: status.applied_index,
             quorum,

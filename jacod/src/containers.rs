@@ -1,4 +1,4 @@
-//! Gives the API the containers of this node: their progress and usage, and commands in them.
+//! Exposes this node's containers to the API: their progress, their resource usage, and exec sessions.
 
 mod exec;
 

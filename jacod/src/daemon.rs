@@ -1,35 +1,38 @@
-//! Builds the daemon from its parts, runs it, and stops it in order.
+//! Builds the daemon from its components, runs it, and shuts it down in order.
 //!
-//! This is the composition root: it knows all parts and decides nothing.
+//! This is the composition root: it knows all components and contains no logic of its own.
 //!
-//! The process runs in *cycles*. A cycle builds every part, runs them, and stops them. The first one begins with the process. Another
-//! follows when the node was initialised, has joined, was removed, or turns out to be put back or a copy. So no part changes its cluster
-//! while it runs: the parts of a cycle have [`parts::ClusterParts`], or they have none.
+//! The process runs in *cycles*. A cycle builds all components, runs them, and stops them. The first cycle starts with
+//! the process. A new one starts when the node is initialized, joins a cluster, is removed, or turns out to be a clone
+//! or restored from a snapshot. A component's cluster therefore never changes while it runs: a cycle either has
+//! [`parts::ClusterParts`] or it does not.
 //!
-//! # Start
+//! # Startup
 //!
-//! 1. [`process`], once: the lock of the data directory, then the sockets, the signals and the watchdog. They outlive every cycle, so
-//!    connections wait in their queues between two cycles, and no signal is lost.
-//! 2. [`build`]: the ingress comes first, and serves its last known routes at once. Then the store is opened, and the other parts are
-//!    connected. None of those has a task yet.
-//! 3. [`tasks::basic`]: the watch over the store, the metrics, the port for nodes, the renewal of the node's certificate, and its session.
-//!    With these the node finds out whether it was put back or copied, and catches up.
-//! 4. Side by side, in [`cycle`]:
-//!    - [`tasks::work`] starts when that check allows it: the scheduler, the runtime, the routes, and all other loops.
-//!    - [`tasks::api`] starts when the store has caught up, or after five seconds. Then the daemon reports that it is ready.
+//! 1. [`process`], once: acquires the data directory lock, and then the sockets, the signal handlers and the watchdog.
+//!    They outlive every cycle, so connections wait in their queues between cycles, and no signal is lost.
+//! 2. [`build`]: the ingress starts first, and immediately serves its last known routes. The store is then opened, and
+//!    the other components are wired up. None of them has a task yet.
+//! 3. [`tasks::basic`]: the store monitor, the metrics, the node port, node certificate renewal, and the node's
+//!    session. These let the node find out whether it is a clone or was restored from a snapshot, and catch up.
+//! 4. Concurrently, in [`cycle`]:
+//!    - [`tasks::work`] starts once that startup check allows it: the scheduler, the runtime, the routes, and all other
+//!      control loops.
+//!    - [`tasks::api`] starts once the store has caught up, or after five seconds. The daemon then reports that it is
+//!      ready.
 //!
-//! # Stop
+//! # Shutdown
 //!
-//! A cycle ends for a reason of [`cycle::End`], or when a task that the node needs has failed. Containers keep running, unless the machine
-//! shuts down: then they are stopped before all of this.
+//! A cycle ends for one of the reasons in [`cycle::End`], or when an essential task fails. Containers keep running,
+//! unless the host is shutting down, in which case they are stopped first.
 //!
-//! 1. The node hands over its leadership, while it still hears the other nodes.
-//! 2. The tasks stop, in the order of [`crate::stop_order`].
-//! 3. The ingress finishes its requests. Its sockets stay open.
+//! 1. The node transfers its leadership, while it is still connected to the other nodes.
+//! 2. The tasks stop, in the order defined by [`crate::stop_order`].
+//! 3. The ingress finishes its in-flight requests. Its sockets stay open.
 //! 4. The store closes.
-//! 5. The names and the mesh close.
+//! 5. DNS and the mesh close.
 //!
-//! Before the next cycle, a node that was put back or is a copy stops its containers, and a node that was removed is wiped.
+//! Before the next cycle, a clone or a node restored from a snapshot stops its containers, and a removed node is wiped.
 
 mod build;
 mod cycle;
@@ -47,10 +50,10 @@ use crate::config::Config;
 use crate::logging::Logging;
 use crate::{own_address, self_check, wipe};
 
-/// Longest wait for containers to stop between two cycles, when the engine fails.
+/// How long to wait for containers to stop between cycles if Docker is failing.
 const CONTAINERS_STOP_DEADLINE: Duration = Duration::from_secs(120);
 
-/// Runs the daemon until a signal or a fatal failure.
+/// Runs the daemon until it receives a signal or a fatal error occurs.
 pub(crate) async fn run(config: Config, logging: Logging) -> anyhow::Result<()> {
     let mut process = Process::start(config, logging)?;
     loop {
@@ -63,7 +66,7 @@ pub(crate) async fn run(config: Config, logging: Logging) -> anyhow::Result<()> 
     }
 }
 
-/// Builds all parts, runs them until there is a reason to end, and stops them.
+/// Builds all components, runs them until the cycle ends, and stops them.
 async fn run_cycle(process: &mut Process) -> anyhow::Result<End> {
     let cycle = build::build(process).await?;
     if cycle.parts.cluster.is_some() {
@@ -82,7 +85,7 @@ async fn disown(config: &Config, cluster_id: &str) {
         "this machine is a copy or an earlier state of its node: its containers stop, and every part starts anew"
     );
     let stopped = self_check::stop_containers(config, cluster_id);
-    // The next cycle tries again, unless the node has caught up by then.
+    // The next cycle retries, unless the node has caught up by then.
     let _elapsed = tokio::time::timeout(CONTAINERS_STOP_DEADLINE, stopped).await;
 }
 

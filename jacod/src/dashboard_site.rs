@@ -1,4 +1,4 @@
-//! Passes the requests for the dashboard's domain from the ingress to the API.
+//! Forwards requests for the dashboard domain from the ingress to the API.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -10,7 +10,7 @@ use tokio::task::JoinSet;
 
 use crate::stop_order::DASHBOARD_SITE;
 
-/// The task takes it, and drops it at its end: the ingress then refuses at once.
+/// The task takes the receiver and drops it on exit, after which the ingress rejects requests immediately.
 pub(crate) type Queue = Arc<Mutex<Option<mpsc::Receiver<DashboardRequest>>>>;
 
 pub(crate) fn queue() -> (mpsc::Sender<DashboardRequest>, Queue) {
@@ -31,11 +31,11 @@ pub(crate) fn spawn(supervisor: &Supervisor, api: &Api, queue: &Queue) {
 }
 
 async fn serve(api: Api, mut requests: mpsc::Receiver<DashboardRequest>) {
-    // Most clusters have no such domain, and pay nothing for it.
+    // Wait for the first request: most clusters have no dashboard domain and should not pay for one.
     let mut next = requests.recv().await;
     let site = Site::new(api);
     let answering = async {
-        // The ingress limits their number.
+        // The ingress limits the number of concurrent requests.
         let mut answers = JoinSet::new();
         while let Some(request) = next {
             while answers.try_join_next().is_some() {}

@@ -1,19 +1,19 @@
-//! Locks the data directory, and says how much of its disk stays free.
+//! Locks the data directory, and defines how much of its disk must stay free.
 //!
-//! When the lock fails under systemd, the unit's own rules are the usual cause.
+//! If locking fails under systemd, the unit's sandboxing is the usual cause.
 
 use std::io::ErrorKind;
 use std::path::Path;
 
 use jaco_consensus::{DataDirLock, LockError};
 
-/// Folders that the unit closes by `ProtectHome=`.
+/// The directories that the unit hides with `ProtectHome=`.
 const HOMES: [&str; 3] = ["/home", "/root", "/run/user"];
 
 /// Locks the data directory.
 ///
 /// # Errors
-/// Those of the lock; under systemd with the way to allow the directory.
+/// Fails if the lock cannot be acquired. Under systemd, the error explains how to allow access to the directory.
 pub(crate) fn lock(data_dir: &Path) -> anyhow::Result<DataDirLock> {
     DataDirLock::acquire(data_dir).map_err(|error| {
         let is_unit = std::env::var_os("NOTIFY_SOCKET").is_some();
@@ -24,7 +24,8 @@ pub(crate) fn lock(data_dir: &Path) -> anyhow::Result<DataDirLock> {
     })
 }
 
-/// The room that images and logs leave for the snapshots and the log of the store, on a disk of this size.
+/// Returns the disk space that images and logs must leave free for the store's snapshots and log, on a disk of this
+/// size.
 pub(crate) fn reserve(disk_bytes: u64) -> u64 {
     (disk_bytes / 10).min(1 << 30)
 }

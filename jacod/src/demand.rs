@@ -1,4 +1,4 @@
-//! Reads the ingress, the runtime and the clock for the demand that this node reports to the leader.
+//! Measures the demand that this node reports to the leader, from the ingress and the runtime.
 
 use std::cell::LazyCell;
 use std::collections::BTreeMap;
@@ -12,7 +12,7 @@ use jaco_runtime::{Runtime, Usage};
 use jaco_state::Store;
 use jaco_types::NodeId;
 
-/// Time between two measurements. Rates are averages over this time.
+/// The measurement interval. Rates are averaged over this interval.
 pub(crate) const DEMAND_TICK: Duration = Duration::from_secs(3);
 
 pub(crate) struct DemandMeter {
@@ -45,7 +45,7 @@ impl DemandMeter {
         self.measured().report(&view, self.counters(), Instant::now())
     }
 
-    /// Reads the ingress at the first question, because most nodes have no autoscaled service and then ask none.
+    /// Reads the ingress statistics lazily, because most nodes have no autoscaled service and never need them.
     fn counters(&self) -> impl Fn(&str) -> Option<RouteCounters> {
         let stats = LazyCell::new(move || self.ingress.stats());
         move |route: &str| stats.routes.get(route).map(route_counters)

@@ -1,7 +1,7 @@
-//! Collects the files of a debug bundle, and reports the state of the daemon's tasks.
+//! Collects the files for a debug bundle, and reports the state of the daemon's tasks.
 //!
-//! No file holds a secret: no manifest, no environment of a container, no foreign label, no key, no token. Every field
-//! is chosen by hand, so that a field that is added to a structure later does not get into bundles by itself.
+//! No file contains a secret: no manifests, container environments, third-party labels, keys or tokens. Every field is
+//! listed explicitly, so that a field added to a struct later does not end up in bundles automatically.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -23,9 +23,9 @@ use crate::config::Config;
 use crate::logging::Logging;
 use crate::metrics::{ApplyDuration, Metrics};
 
-/// Deadline for all questions to the engine.
+/// The total timeout for all Docker queries.
 const ENGINE: Duration = Duration::from_secs(8);
-/// The labels that are shown. JACO has set their values itself.
+/// The labels that are included. JACO sets their values itself.
 const LABELS: [&str; 8] = [
     label::CLUSTER_ID,
     label::DEPLOYMENT,
@@ -38,10 +38,10 @@ const LABELS: [&str; 8] = [
 ];
 /// Maximum number of containers that are described.
 const CONTAINERS: usize = 500;
-/// Maximum number of bytes of one file. The rest is cut off, with a note.
+/// Maximum size of one file. A larger file is truncated, with a note.
 const LARGEST: usize = 1 << 20;
 
-/// The parts whose state operators can see.
+/// The components whose state operators can inspect.
 pub(crate) struct NodeDiagnostics {
     pub(crate) config: Config,
     pub(crate) replicated_store: ReplicatedStore,
@@ -134,7 +134,7 @@ fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// The engine, and the containers of this cluster on it.
+/// Describes Docker and this cluster's containers in it.
 async fn describe_engine(engine: &dyn Engine, cluster: Option<&ClusterMeta>) -> Value {
     let version = match engine.version().await {
         Ok(EngineVersion { engine, api }) => json!({ "engine": engine, "api": api.to_string() }),
@@ -153,7 +153,7 @@ async fn describe_engine(engine: &dyn Engine, cluster: Option<&ClusterMeta>) -> 
 async fn containers(engine: &dyn Engine, cluster_id: &str) -> Result<Vec<Value>, EngineError> {
     let mut found = Vec::new();
     for id in engine.list(label::CLUSTER_ID, cluster_id).await?.iter().take(CONTAINERS) {
-        // A container that was removed meanwhile is left out.
+        // Skip a container that was removed in the meantime.
         if let Some(container) = engine.inspect(id).await? {
             found.push(describe(&container));
         }
@@ -208,7 +208,7 @@ fn raft(status: &Status) -> Value {
     })
 }
 
-/// The numbers of records in the store, and the cluster's own record, which holds no secret.
+/// Returns the record counts of the cluster state, and the cluster record, which contains no secrets.
 fn store(view: &View) -> Value {
     let cluster = view.cluster().map(|cluster| {
         json!({
@@ -235,7 +235,7 @@ fn store(view: &View) -> Value {
     })
 }
 
-/// Facts about the machine; `null` where one cannot be read.
+/// Returns information about the host, with `null` for values that cannot be read.
 fn host(data_dir: &Path) -> Value {
     let read = |path: &str| std::fs::read_to_string(path).ok().map(|text| text.trim().to_owned());
     let system = read("/etc/os-release").and_then(|text| {

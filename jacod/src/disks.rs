@@ -1,4 +1,4 @@
-//! Reads the room on this node's disks and their history, for [`jaco_problems::DiskWatches`] and for the node's status.
+//! Reads this node's disk usage and its history, for [`jaco_problems::DiskWatches`] and for the node status.
 
 use std::path::Path;
 
@@ -9,11 +9,12 @@ use jaco_types::{Actor, DISK_PRESSURE_DETAIL, NodeId, NodeStatus};
 use jaco_usage::History;
 use rustix::fs::{AtFlags, CWD, StatVfs, StatxFlags};
 
-/// What a disk must have left, or a hundredth of it if that is less.
+/// The minimum free space on a disk, or 1% of the disk if that is less.
 const MIN_FREE_BYTES: u64 = 256 << 20;
 const MIN_FREE_INODES: u64 = 10_000;
 
-/// The engine's disk is that of the first of its folders that is not on the disk of `data_dir`. Blocks.
+/// Measures the data disk and Docker's disk, which is the disk of the first Docker directory that is not on the same
+/// disk as `data_dir`. Blocks.
 pub(crate) fn measure_disks(data_dir: &Path, engine_folders: [&Path; 2]) -> Option<Disks> {
     let measure = |folder: &Path| {
         let disk = rustix::fs::statvfs(folder).ok()?;
@@ -28,8 +29,8 @@ pub(crate) fn measure_disks(data_dir: &Path, engine_folders: [&Path; 2]) -> Opti
     Some(Disks { data: measure(data_dir)?, engine: engine_folder.and_then(measure) })
 }
 
-/// Says which of the disks of these folders is read-only, or has too little left for a new container. The disks of a node that `has_pressure` need twice
-/// as much to recover, so that the report does not come and go. Blocks.
+/// Reports the first of these directories whose disk is read-only or too full for a new container. With `has_pressure`,
+/// a disk needs twice as much free space to recover, so that the report does not flap. Blocks.
 pub(crate) fn pressure(folders: &[&Path], has_pressure: bool) -> Option<String> {
     let factor = if has_pressure { 2 } else { 1 };
     let mounts = std::fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
@@ -41,15 +42,15 @@ pub(crate) fn pressure(folders: &[&Path], has_pressure: bool) -> Option<String> 
     })
 }
 
-/// Reads the options of the file system, which are last in a line of `mountinfo`. Those of the mount say nothing, as the unit makes most
-/// mounts read-only. From Linux 6.15 on, ext4 shows `emergency_ro` after an error.
+/// Checks the superblock options, which come last in a `mountinfo` line. The mount options are meaningless here,
+/// because the unit makes most mounts read-only. Since Linux 6.15, ext4 shows `emergency_ro` after an error.
 fn is_read_only(mounts: &str, mount: u64) -> bool {
     let line = mounts.lines().find(|line| line.split(' ').next().is_some_and(|id| id.parse() == Ok(mount)));
     let options = line.and_then(|line| line.rsplit(' ').next()).unwrap_or_default();
     options.split(',').any(|option| ["ro", "emergency_ro", "shutdown"].contains(&option))
 }
 
-/// A file system without a limit, such as the inodes of btrfs, reports a total of 0.
+/// Describes what a disk is running out of. A file system without a limit, such as btrfs for inodes, reports a total of 0.
 fn lack(disk: &StatVfs, factor: u64) -> Option<&'static str> {
     let is_low = |free: u64, total: u64, minimum: u64| free < factor * minimum.min(total / 100);
     if is_low(disk.f_favail, disk.f_files, MIN_FREE_INODES) {
@@ -58,7 +59,7 @@ fn lack(disk: &StatVfs, factor: u64) -> Option<&'static str> {
     is_low(disk.f_bavail, disk.f_blocks, MIN_FREE_BYTES / disk.f_frsize.max(1)).then_some("is full")
 }
 
-/// The transaction that puts the pressure into the node's status; `None` if it is there.
+/// Returns the transaction that records disk pressure in the node status, or `None` if the status is up to date.
 pub(crate) fn pressure_report(view: &View, node: NodeId, pressure: Option<String>) -> Option<Transaction> {
     view.cluster().filter(|cluster| cluster.has_conditions())?;
     let key = node.to_string();
@@ -72,7 +73,7 @@ pub(crate) fn pressure_report(view: &View, node: NodeId, pressure: Option<String
     Some(transaction)
 }
 
-/// The curves of this node; none if the history cannot be read. Blocks.
+/// Returns this node's time series, or none if the history cannot be read. Blocks.
 pub(crate) fn own_curves(history: &History, request: &v1::UsageHistoryRequest, now_ms: u64) -> Vec<v1::Curve> {
     let Ok(window) = jaco_usage::window(request, now_ms) else { return Vec::new() };
     let question = v1::NodeHistoryRequest { with_node: true, ..window };

@@ -1,4 +1,4 @@
-//! Stores the requests that the ingress has answered with a status of 500 or more, among the logs of their services.
+//! Stores the requests that the ingress responded to with a 5xx status in the logs of their services.
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use crate::stop_order::FAILED_REQUESTS;
 
 const QUEUED: usize = 256;
 
-/// It outlives a run of the task, which locks it.
+/// The queue outlives each run of the task, which locks it.
 pub(crate) type Queue = Arc<Mutex<mpsc::Receiver<FailedRequest>>>;
 
 pub(crate) fn queue() -> (mpsc::Sender<FailedRequest>, Queue) {

@@ -1,4 +1,4 @@
-//! Gives the runtime the lease and the guard that exclusive replicas need.
+//! Provides the runtime with the lease and the guard that exclusive replicas need.
 
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
@@ -11,30 +11,31 @@ use jaco_runtime::{Exclusive, Guard, GuardOrders, Lease, LeaseHandle};
 
 use crate::config::Config;
 
-/// The folder in which the daemon leaves the orders for its guard: beside the control socket, which is in memory.
+/// Returns the directory in which the daemon writes the guard's lease and container list. It is next to the control
+/// socket, which is on tmpfs.
 pub(crate) fn orders_dir(config: &Config) -> OrdersDir {
     let beside = config.unix_socket.parent().unwrap_or(std::path::Path::new("/run/jaco"));
     OrdersDir::new(beside.join("guard"))
 }
 
-/// The parts that the runtime needs for exclusive replicas. `lease` is renewed by the node's session.
+/// Returns what the runtime needs for exclusive replicas. The node's session renews `lease`.
 pub(crate) fn exclusive(config: &Config, lease: LeaseHandle) -> Exclusive {
     let guard = GuardProcess { orders: orders_dir(config), engine_socket: config.docker_socket.clone() };
     Exclusive { lease, clock: Arc::new(BootClock), guard: Arc::new(guard) }
 }
 
-/// What the guard is told when it is started.
+/// The arguments of `jacod guard`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct GuardArguments {
-    /// The folder that the orders are in.
+    /// Directory that holds the lease and the container list.
     #[arg(long)]
     dir: PathBuf,
 }
 
-/// Runs the guard in this process, which was started for it.
+/// Runs the guard in this process, which was started for that purpose.
 ///
 /// # Errors
-/// The guard failed, or the folder cannot be used.
+/// Fails if the guard fails or the directory is unusable.
 pub(crate) fn guard(arguments: &GuardArguments) -> anyhow::Result<()> {
     Ok(jaco_guard::run(&GuardOptions::new(&arguments.dir))?)
 }
@@ -57,7 +58,7 @@ impl Guard for GuardProcess {
 
     fn set_orders(&self, orders: &GuardOrders) -> Result<(), String> {
         self.orders.write(&self.to_file(orders)).map_err(text)?;
-        // The program that this process runs, even if an upgrade has replaced its file by now.
+        // This is the running binary, even if an upgrade has since replaced its file.
         let mut command = Command::new("/proc/self/exe");
         command.arg0(std::env::args_os().next().unwrap_or_else(|| "jacod".into()));
         command.arg("guard").arg("--dir").arg(self.orders.path());
@@ -85,7 +86,7 @@ impl GuardProcess {
     }
 }
 
-/// An error with its causes: it is shown to users as the reason why an exclusive replica waits.
+/// Formats an error with its causes. Users see it as the reason why an exclusive replica is waiting.
 fn text(error: impl Into<anyhow::Error>) -> String {
     format!("{:#}", error.into())
 }

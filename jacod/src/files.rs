@@ -1,4 +1,5 @@
-//! Connects blobs with the other nodes, chooses the directories for files and secrets, and runs the loops that look after them.
+//! Connects the blob store to the other nodes, selects the directories for files and secrets, and runs the control
+//! loops that maintain them.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -19,7 +20,7 @@ pub(crate) const FILE_LOOPS: [&str; 5] = ["files", "idle-volumes", "host-paths",
 const TICK: Duration = Duration::from_secs(10);
 const PASS_LIMIT: Duration = Duration::from_secs(60);
 const CLEANUP_TICK: Duration = Duration::from_secs(600);
-/// The first piece of a blob comes only after the node has checked the whole blob.
+/// The first chunk of a blob arrives only after the node has verified the entire blob.
 const BLOB_DEADLINE: Duration = Duration::from_secs(300);
 
 impl BlobPeers for OtherDaemons {
@@ -34,7 +35,7 @@ impl BlobPeers for OtherDaemons {
     }
 }
 
-/// Secrets are beside the control socket, which is below /run unless the configuration says otherwise.
+/// Returns the directory layout. Secrets are stored next to the control socket, which is under /run by default.
 pub(crate) fn layout(config: &Config) -> Layout {
     let absolute = |path: PathBuf| std::path::absolute(&path).unwrap_or(path);
     let secrets = match config.unix_socket.parent().filter(|folder| Layout::is_in_memory(folder)) {
@@ -45,7 +46,7 @@ pub(crate) fn layout(config: &Config) -> Layout {
 }
 
 pub(crate) fn options(config: &Config, blobs: Arc<Blobs>) -> std::io::Result<FileOptions> {
-    // The kernel adds this ending after an upgrade has replaced the file.
+    // The kernel appends this suffix after an upgrade has replaced the file.
     let program = std::env::current_exe()?.to_string_lossy().trim_end_matches(" (deleted)").into();
     let engine_socket = std::path::absolute(&config.docker_socket)?;
     Ok(FileOptions { layout: layout(config), program, engine_socket, blobs: Some(blobs) })
@@ -61,7 +62,7 @@ pub(crate) fn spawn(supervisor: &Supervisor, store: &Arc<dyn Store>, runtime: &A
     supervisor.spawn_loop(LoopSpec::new(cleanup, CLEANUP_TICK), Wake::new(), move |context: TaskContext| {
         let (runtime, blobs) = parts.clone();
         let pass = async move {
-            // The runtime reports an engine that is away.
+            // The runtime reports it if Docker is unavailable.
             drop(runtime.remove_abandoned_helpers().await);
             blobs.collect_garbage().await
         };
@@ -79,7 +80,7 @@ pub(crate) fn spawn_woken<T: Send + Sync + 'static>(
     let (store, part) = (Arc::clone(store), Arc::clone(part));
     let body = move |context: TaskContext| {
         let part = Arc::clone(&part);
-        // The watchdog takes a long pass for a hung one. A pass that is cut off here goes on in the next.
+        // The watchdog treats a long pass as hung. A pass that times out here continues in the next one.
         async move {
             let Ok(ended) = tokio::time::timeout(PASS_LIMIT, context.shutdown.run_until_cancelled(pass(&part))).await
             else {

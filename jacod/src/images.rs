@@ -1,4 +1,4 @@
-//! Connects the image store with the other nodes, the engine and the logins, and runs its loops.
+//! Connects the image store to the other nodes, Docker and the registry credentials, and runs its control loops.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,9 +24,10 @@ use crate::runtime::StoredSpecs;
 pub(crate) const IMAGE_TASKS: [&str; 6] =
     [crate::builds::CACHE_TASK, "image-copies", "pulled-images", "engine-images", "image-cleanup", "image-transfers"];
 const CLEANUP_TICK: Duration = Duration::from_secs(300);
-/// The share from which Kubernetes removes images too.
+/// The free disk space, in percent, below which Kubernetes also removes images.
 const SHORT_BELOW_PERCENT: u64 = 15;
-/// The engine's settings serve all blobs of a pull: the question starts several programs.
+/// How long Docker's registry settings are cached, so that one query serves all blobs of a pull. The query spawns
+/// several processes.
 const SETTINGS_KEPT: Duration = Duration::from_secs(10);
 
 struct Surroundings {
@@ -125,7 +126,7 @@ pub(crate) fn spawn(supervisor: &Supervisor, store: &Arc<dyn Store>, runtime: &A
     spawn_woken(supervisor, store, engine, runtime, |runtime| {
         Box::pin(async { runtime.clean_up_images(Cleanup::Routine).await.map(drop).or_else(unless_cleanup_can_wait) })
     });
-    // A service, as the push of a large image takes longer than a pass of a loop may.
+    // This is a service, because pushing a large image takes longer than a control loop pass is allowed to.
     let of_pulled = Arc::clone(runtime);
     supervisor.spawn_service(pulled, OnExit::Restart(Default::default()), move |context| {
         let runtime = Arc::clone(&of_pulled);

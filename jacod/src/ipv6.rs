@@ -1,10 +1,10 @@
-//! Decides whether the ingress listens on the addresses of IPv6 too.
+//! Decides whether the ingress also listens on IPv6.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener};
 
 use socket2::{Domain, Socket, Type};
 
-/// The address for both families, if `address` stands for all of IPv4.
+/// Returns the dual-stack wildcard address if `address` is the IPv4 wildcard.
 fn widened(address: SocketAddr) -> SocketAddr {
     if address.ip() == Ipv4Addr::UNSPECIFIED { (Ipv6Addr::UNSPECIFIED, address.port()).into() } else { address }
 }
@@ -14,12 +14,13 @@ fn host_has_it() -> bool {
     TcpListener::bind((Ipv6Addr::UNSPECIFIED, 0)).is_ok()
 }
 
-/// The address on which published ports listen.
+/// Returns the address on which published ports listen.
 pub(crate) fn port_address(is_wanted: bool) -> IpAddr {
     if is_wanted && host_has_it() { Ipv6Addr::UNSPECIFIED.into() } else { Ipv4Addr::UNSPECIFIED.into() }
 }
 
-/// The address on which the ingress listens for this configured one. Another program that has the port for IPv6 alone keeps it.
+/// Returns the address on which the ingress listens for this configured address. If another process uses the port for
+/// IPv6 only, it keeps it.
 pub(crate) fn listener_address(configured: SocketAddr, is_wanted: bool) -> SocketAddr {
     let wide = widened(configured);
     if !is_wanted || wide == configured {
@@ -38,13 +39,15 @@ pub(crate) fn listener_address(configured: SocketAddr, is_wanted: bool) -> Socke
     }
 }
 
-/// The addresses of kept listeners that still fit the configured one. `is_wanted` is `None` until the cluster's default is known.
+/// Returns the addresses at which retained listeners still match the configured address. `is_wanted` is `None` until
+/// the cluster's default is known.
 pub(crate) fn fitting(configured: SocketAddr, is_wanted: Option<bool>) -> Vec<SocketAddr> {
     let wide = widened(configured);
     match is_wanted {
         Some(false) => vec![configured],
         Some(true) if is_free_for_ipv6(wide) => vec![wide],
-        // A listener for IPv4 alone stays while the port cannot be had for IPv6: closing it would refuse clients for nothing.
+        // Keep an IPv4-only listener while the port is unavailable for IPv6: closing it would refuse connections for no
+        // benefit.
         Some(true) | None => vec![configured, wide],
     }
 }

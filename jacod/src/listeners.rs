@@ -1,8 +1,8 @@
-//! Binds the daemon's own TCP ports, once for all of its cycles.
+//! Binds the daemon's own TCP ports, once for all cycles.
 //!
-//! The ports are bound before anything else is built, also on a node without a cluster. So a port that another program
-//! uses is reported at the start, and not when the node has just joined and can no longer serve. While the node belongs
-//! to no cluster, connections to the two ports of the cluster are closed at once.
+//! The ports are bound before anything else is built, even on a node without a cluster. A port conflict is therefore
+//! reported at startup, and not when the node has just joined and can no longer serve. While the node is not part of a
+//! cluster, connections to the two cluster ports are closed immediately.
 
 use std::net::{SocketAddr, TcpListener};
 use std::time::Duration;
@@ -12,10 +12,10 @@ use tokio_util::sync::CancellationToken;
 
 use crate::config::Config;
 
-/// Pause after a connection that could not be accepted: the process may be out of descriptors.
+/// The delay after a failed `accept`, because the process may be out of file descriptors.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// Listening sockets, not blocking. Connections wait in their queues between two cycles.
+/// Non-blocking listening sockets. Connections wait in their queues between cycles.
 #[derive(Debug)]
 pub(crate) struct Listeners {
     /// `cluster_addr`: other nodes.
@@ -29,7 +29,9 @@ pub(crate) struct Listeners {
 impl Listeners {
     /// Binds all ports.
     ///
-    /// Errors: the key of the configuration and its address, when the port is taken or the address is not one of this host.
+    /// # Errors
+    /// Fails if a port is in use or an address does not belong to this host. The error includes the configuration key
+    /// and its address.
     pub(crate) fn bind(config: &Config) -> anyhow::Result<Listeners> {
         Ok(Listeners {
             nodes: bind("cluster_addr", config.cluster_addr)?,
@@ -44,7 +46,7 @@ impl Listeners {
     }
 }
 
-/// Reports a taken port of the ingress before the node joins a cluster, without keeping the port.
+/// Checks that the ingress ports are free before the node joins a cluster, without keeping them bound.
 pub(crate) fn check_ingress_ports(config: &Config) -> anyhow::Result<()> {
     bind("http_addr", config.http_addr).and_then(|_| bind("https_addr", config.https_addr)).map(drop)
 }
@@ -55,7 +57,7 @@ fn bind(key: &str, address: SocketAddr) -> anyhow::Result<TcpListener> {
     Ok(listener)
 }
 
-/// Closes each connection at once, until cancelled.
+/// Closes each connection immediately, until canceled.
 pub(crate) async fn refuse(listener: tokio::net::TcpListener, shutdown: CancellationToken) {
     let closing = async {
         loop {

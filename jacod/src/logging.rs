@@ -1,7 +1,7 @@
 //! Writes structured logs: to the journal under systemd, as text on a terminal, and otherwise as JSON lines.
 //!
-//! The level can be changed while the daemon runs. The newest lines are kept in memory, and repeated messages of
-//! libraries are left out.
+//! The level can be changed while the daemon runs. The newest lines are kept in memory, and repeated library messages
+//! are suppressed.
 
 mod journal;
 mod recent;
@@ -24,7 +24,7 @@ use journal::Journal;
 pub(crate) use recent::Recent;
 use repeats::Repeats;
 
-/// The subscriber below the filter: everything that takes the lines which pass it.
+/// The subscriber below the filter: all outputs that receive the events that pass it.
 type Outputs = Layered<Box<dyn Layer<Registry> + Send + Sync>, Registry>;
 
 /// Where log lines go.
@@ -35,7 +35,7 @@ enum Target {
     Text,
 }
 
-/// The level in force, and the way to change it.
+/// The current log level, and the handle for changing it.
 #[derive(Clone)]
 pub(crate) struct Logging {
     level: Arc<Mutex<LogLevel>>,
@@ -45,7 +45,7 @@ pub(crate) struct Logging {
 }
 
 impl Logging {
-    /// Starts logging for the whole process. Must be called once, inside the runtime and before anything else.
+    /// Initializes logging for the process. Must be called once, inside the Tokio runtime and before anything else.
     pub(crate) fn start(config: &Config) -> Result<Logging, anyhow::Error> {
         let level = config.log_level;
         let traces = traces::layer(config)?;
@@ -58,13 +58,13 @@ impl Logging {
         Ok(Logging { level: Arc::new(Mutex::new(level)), filter: handle, recent, has_traces })
     }
 
-    /// The newest lines.
+    /// Returns the newest log lines.
     pub(crate) fn recent(&self) -> &Recent {
         &self.recent
     }
 }
 
-/// Starts the log of a helper process, which exports no traces.
+/// Initializes logging for a helper process, which exports no traces.
 pub(crate) fn start_for_helper(config: &Config) -> Result<(), anyhow::Error> {
     let (subscriber, _) = filtered(output()?, filter(config.log_level, false));
     Ok(subscriber.try_init()?)
@@ -80,8 +80,8 @@ fn output() -> std::io::Result<Box<dyn Layer<Registry> + Send + Sync>> {
     })
 }
 
-/// The filter is the outermost layer. Only there is its refusal of a place in the code final, if an output has a filter of its own.
-/// Otherwise it would be asked again each time that raft or HTTP/2 pass one of their many debug lines.
+/// Adds the filter as the outermost layer. Only there does it disable a callsite permanently if an output has its own
+/// filter. Otherwise, it would be evaluated every time Raft or HTTP/2 reaches one of their many debug statements.
 fn filtered(
     outputs: Box<dyn Layer<Registry> + Send + Sync>,
     filter: EnvFilter,
@@ -90,14 +90,14 @@ fn filtered(
     (tracing_subscriber::registry().with(outputs).with(filter), handle)
 }
 
-/// Whether standard error leads to the journal. The variable alone does not prove that, because every program that a
-/// unit starts inherits it.
+/// Whether stderr is connected to the journal. The environment variable alone does not prove that, because every
+/// process that a unit starts inherits it.
 fn stderr_is_the_journal() -> bool {
     let stream = std::env::var("JOURNAL_STREAM").unwrap_or_default();
     std::fs::metadata("/proc/self/fd/2").is_ok_and(|stderr| stream == format!("{}:{}", stderr.dev(), stderr.ino()))
 }
 
-/// The journal comes first, because it keeps the fields of a line. A terminal gets text, everything else JSON.
+/// Prefers the journal, because it preserves an event's fields. A terminal gets text, and anything else gets JSON.
 fn target(journal: bool, terminal: bool) -> Target {
     match (journal, terminal) {
         (true, _) => Target::Journal,
@@ -106,12 +106,12 @@ fn target(journal: bool, terminal: bool) -> Target {
     }
 }
 
-/// Our own crates log at this level, and libraries at `warn` at most: their debug output would drown ours.
+/// JACO's crates log at this level, and libraries at `warn` at most, because their debug output would drown out ours.
 fn filter(level: LogLevel, has_traces: bool) -> EnvFilter {
     let level = level.as_str();
     let outside = if level == "error" { "error" } else { "warn" };
     let traces = if has_traces { "info" } else { outside };
-    // A directive applies to all targets that begin with its name.
+    // A directive applies to all targets that start with its name.
     EnvFilter::new(format!("{outside},jaco={level},{TRACE_TARGET}={traces}"))
 }
 

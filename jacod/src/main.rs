@@ -1,6 +1,6 @@
-//! Runs `jacod`, the daemon of a node.
+//! Runs `jacod`, the JACO node daemon.
 //!
-//! The daemon holds the control plane, the scheduler, the engine's driver and the ingress.
+//! The daemon contains the control plane, the scheduler, the container runtime and the ingress.
 
 mod allocator;
 mod backups;
@@ -70,26 +70,28 @@ use crate::logging::Logging;
 /// The daemon's version.
 pub(crate) const VERSION: &str = env!("CARGO_PKG_VERSION");
 
-/// Maximum number of bytes of a reason for the service manager, which takes messages of 4 KiB.
+/// Maximum length of a status message for systemd, which accepts messages of up to 4 KiB.
 const LONGEST_STATUS: usize = 2048;
 
-/// The daemon of a JACO node: runs containers, and keeps a copy of the cluster's state.
+/// The JACO node daemon: runs containers and replicates the cluster state.
 #[derive(Debug, Parser)]
 #[command(name = "jacod", version, disable_version_flag = true)]
 struct Arguments {
-    /// Configuration file; a missing one means the defaults.
+    /// Configuration file.
+    ///
+    /// If the file does not exist, the defaults apply.
     #[arg(long, env = "JACO_CONFIG", default_value_os_t = config::default_path().to_owned())]
     config: PathBuf,
-    /// Print the version and end.
+    /// Print the version and exit.
     #[arg(long, short = 'V')]
     version: bool,
-    /// Pass for a version whose newest feature level is this one: for rehearsals of upgrades.
+    /// Report this as the highest supported feature level, to test upgrades.
     #[arg(long, hide = true, default_value_t = FEATURE_LEVEL, value_parser = clap::value_parser!(u32).range(1..))]
     feature_level: u32,
-    /// Pass for this version: for rehearsals of upgrades.
+    /// Report this version, to test upgrades.
     #[arg(long, hide = true, default_value = VERSION)]
     as_version: String,
-    /// Renew the node's certificate for this long, such as 12s: for tests of renewals.
+    /// Set the node certificate lifetime, such as 12s, to test renewals.
     #[arg(long, hide = true, value_parser = humantime::parse_duration)]
     certificate_life: Option<Duration>,
     #[command(subcommand)]
@@ -98,43 +100,55 @@ struct Arguments {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Print the configuration in force, with defaults and what the cluster fixed, and end.
+    /// Print the effective configuration and exit.
+    ///
+    /// The output includes the defaults and the cluster-wide settings.
     Config,
-    /// Make this node the only member of a cluster again, from a backup. jacod is stopped meanwhile.
+    /// Restore a backup as a single-node cluster on this node.
+    ///
+    /// jacod must be stopped.
     Restore(restore::RestoreArguments),
-    /// Make this node the only member of its cluster, whose majority is lost for good. jacod is stopped meanwhile.
+    /// Recover from permanent quorum loss on this node.
+    ///
+    /// This node becomes the only member of its cluster. jacod must be stopped.
     Recover(recover::RecoverArguments),
-    /// Restore a backup into a directory that is thrown away, for `jaco backup verify`.
+    /// Test-restore a backup, for `jaco backup verify`.
     #[command(hide = true)]
     VerifyBackup(verify_backup::VerifyArguments),
-    /// Writes the man pages into a directory, for packages.
+    /// Write the man pages to a directory, for packaging.
     #[command(hide = true)]
     Manual { directory: PathBuf },
-    /// Remove the mesh, routes and firewall rules from this host, with jacod stopped. Containers that are left lose their isolation.
+    /// Remove the mesh, routes and firewall rules from this host.
+    ///
+    /// jacod must be stopped. Any remaining containers are no longer isolated.
     CleanNetwork,
-    /// Does the work on the network that needs root, for the daemon.
+    /// Run the daemon's network operations that require root.
     #[command(hide = true)]
     NetworkHelper,
-    /// Reads and writes files for the daemon, inside a container.
+    /// Read and write files for the daemon, inside a container.
     #[command(hide = true)]
     FilesHelper,
-    /// Runs restic for the daemon, inside a container.
+    /// Run restic for the daemon, inside a container.
     #[command(hide = true)]
     ResticHelper {
-        /// Stand in for ssh.
+        /// Act as a replacement for ssh.
         #[arg(long)]
         connect: bool,
     },
-    /// Restores the cluster from a repository, for `jaco restore --repository`.
+    /// Restore the cluster for `jaco restore --repository`.
     #[command(hide = true)]
     RestoreRepository(restore_repository::Arguments),
-    /// Pauses containers for a backup, inside a container that outlives the daemon.
+    /// Pause containers for a backup.
+    ///
+    /// Runs inside a container that outlives the daemon.
     #[command(hide = true)]
     Freezer {
-        /// The engine's socket.
+        /// Path of the Docker socket.
         socket: std::path::PathBuf,
     },
-    /// Watches over exclusive containers apart from the daemon, which starts it.
+    /// Guard exclusive containers independently of the daemon.
+    ///
+    /// The daemon starts this command.
     #[command(hide = true)]
     Guard(fencing::GuardArguments),
 }
@@ -147,7 +161,7 @@ fn main() -> ExitCode {
     match start(&arguments) {
         Ok(code) => code,
         Err(error) => {
-            // Logging may not have begun: the reason goes to stderr in any case, with its whole chain.
+            // Logging may not be initialized yet, so always print the full error chain to stderr.
             let reason = format!("{error:#}");
             if arguments.command.is_none() {
                 tell_manager(&reason);
@@ -158,7 +172,7 @@ fn main() -> ExitCode {
     }
 }
 
-/// Gives the reason to the service manager. Clients read it there when the control socket does not answer.
+/// Reports the failure reason to systemd. Clients read it from there when the control socket does not respond.
 fn tell_manager(reason: &str) {
     let line = reason.lines().map(str::trim).collect::<Vec<_>>().join(" | ");
     let line = line.get(..line.floor_char_boundary(LONGEST_STATUS)).unwrap_or_default();
@@ -170,7 +184,7 @@ fn start(arguments: &Arguments) -> anyhow::Result<ExitCode> {
         run_daemon(load_config(arguments)?)?;
         return Ok(ExitCode::SUCCESS);
     };
-    // The helpers in containers have no configuration, so only the commands that need it read it.
+    // The helpers in containers have no configuration file, so it is loaded only for the commands that need it.
     let config = || load_config(arguments);
     let config_for_data = || {
         let mut config = config()?;
@@ -213,7 +227,7 @@ fn run_daemon(config: Config) -> anyhow::Result<()> {
     allocator::limit_kept_memory();
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
-        // The disks are measured every 10 s. By default, the thread for that would end just before it is needed again.
+        // Disk usage is measured every 10 s. By default, the thread for that would exit just before it is needed again.
         .thread_keep_alive(std::time::Duration::from_secs(15))
         .thread_name("jacod")
         .build()?;
@@ -222,18 +236,19 @@ fn run_daemon(config: Config) -> anyhow::Result<()> {
 }
 
 fn run_freezer(socket: &std::path::Path) -> anyhow::Result<()> {
-    // `pkill jacod` must not end it before it has let the containers go on. It ends by itself when the daemon does.
+    // `pkill jacod` must not stop the freezer before it has unpaused the containers. It exits by itself when the daemon
+    // does.
     SigSet::from_iter([Signal::SIGTERM, Signal::SIGINT, Signal::SIGHUP]).thread_block()?;
     jaco_guard::freeze(socket, std::io::BufReader::new(std::io::stdin()), std::io::stdout())?;
     Ok(())
 }
 
-/// Standard output itself would look for line breaks in all data.
+/// Returns an unbuffered stdout. `Stdout` itself would scan all data for line breaks.
 fn raw_output() -> std::io::Result<std::fs::File> {
     std::os::fd::AsFd::as_fd(&std::io::stdout()).try_clone_to_owned().map(Into::into)
 }
 
-/// The file's values, and the cluster's where it has fixed them.
+/// Renders the effective configuration: the file's values, overridden by the cluster-wide settings.
 fn in_force(config: &Config) -> String {
     match ClusterSettings::read(&config.data_dir) {
         Ok(Some(membership)) => config.to_yaml_in_force(&membership),
@@ -256,7 +271,7 @@ fn surroundings() -> anyhow::Result<Surroundings> {
     })
 }
 
-/// Prints the result of a command: as text, or as one JSON object for `jaco`, which shows it in its own way.
+/// Prints a command's result as text, or as one JSON object for `jaco`, which formats it itself.
 fn finish<T: std::fmt::Display + serde::Serialize>(result: Result<T, UserError>, json: bool) -> ExitCode {
     match result {
         Ok(done) if json => print(&serde_json::json!({ "result": done }).to_string()),
@@ -275,7 +290,7 @@ fn finish<T: std::fmt::Display + serde::Serialize>(result: Result<T, UserError>,
     }
 }
 
-/// Prints a result on standard output. A reader that closes the pipe early is no failure.
+/// Prints a result to stdout. A reader that closes the pipe early is not an error.
 fn print(text: &str) -> ExitCode {
     match writeln!(std::io::stdout(), "{text}") {
         Err(error) if error.kind() != std::io::ErrorKind::BrokenPipe => ExitCode::FAILURE,

@@ -44,13 +44,13 @@ mod usage;
 use replicas::ReplicaScraper;
 pub(crate) use revocations::Revocations;
 
-/// Maximum number of connections at once: enough for some scrapers and a person.
+/// Maximum number of concurrent connections: enough for a few scrapers and a person.
 const CONNECTIONS: usize = 32;
 
-/// An engine that hangs must not keep the other metrics from a scraper, which waits 10 s.
+/// A hung Docker daemon must not withhold the other metrics from a scraper, which times out after 10 s.
 const MEASUREMENT: Duration = Duration::from_secs(5);
 
-/// Measures commits, from the proposal until this node has applied it.
+/// Measures commit latency, from the proposal until this node applies it.
 #[derive(Clone)]
 pub(crate) struct CommitLatency(Histogram);
 
@@ -67,7 +67,7 @@ impl Observer for CommitLatency {
     }
 }
 
-/// Measures applies, from the request to its answer.
+/// Measures the duration of applies, from the request to its response.
 #[derive(Clone)]
 pub(crate) struct ApplyDuration(Histogram);
 
@@ -82,20 +82,20 @@ impl ApplyDuration {
     }
 }
 
-/// The parts that the metrics are read from.
+/// The components that the metrics are read from.
 pub(crate) struct Sources {
     pub(crate) replicated_store: ReplicatedStore,
     pub(crate) scheduling: Scheduling,
     pub(crate) runtime: Arc<Runtime>,
     pub(crate) ingress: Arc<Ingress>,
     pub(crate) lookout: Arc<Lookout>,
-    /// The bytes that are free on the disk of the data directory.
+    /// Returns the free space on the data directory's disk, in bytes.
     pub(crate) free_bytes: Box<dyn Fn() -> Option<u64> + Send + Sync>,
     pub(crate) supervisor: Supervisor,
     pub(crate) commits: CommitLatency,
     pub(crate) applies: ApplyDuration,
     pub(crate) revocations: Revocations,
-    /// Set once the API answers.
+    /// Set once the API is serving.
     pub(crate) ready: Arc<AtomicBool>,
     pub(crate) version: String,
 }
@@ -134,7 +134,7 @@ impl Metrics {
         Metrics { registry, ready, runtime, lookout, replicated_store, replicas: ReplicaScraper::new() }
     }
 
-    /// Answers on the listener until `context` stops.
+    /// Serves requests on the listener until `context` stops.
     pub(crate) async fn serve(
         self: Arc<Self>,
         listener: TcpListener,
@@ -159,7 +159,7 @@ impl Metrics {
             connections.spawn(async move {
                 let metrics = &*metrics;
                 let service = service_fn(|request| async move { Ok::<_, Infallible>(metrics.answer(request).await) });
-                // A client that disconnects early is no failure.
+                // A client that disconnects early is not an error.
                 let _ = hyper::server::conn::http1::Builder::new()
                     .timer(TokioTimer::new())
                     .header_read_timeout(Duration::from_secs(10))
@@ -169,7 +169,7 @@ impl Metrics {
         }
     }
 
-    /// The present metrics, in the Prometheus text format.
+    /// Returns the current metrics in the Prometheus text format.
     pub(crate) async fn text(&self) -> Result<String, std::fmt::Error> {
         let usage = tokio::time::timeout(MEASUREMENT, self.runtime.usage()).await.unwrap_or_default();
         let mut measured = Registry::with_prefix("jaco");
@@ -207,7 +207,7 @@ fn reply(status: StatusCode, content_type: &'static str, text: String) -> Respon
     response
 }
 
-/// Numbers that other parts count anyway. They are read for each request.
+/// Collects the values that other components already track. They are read on each request.
 struct Figures(Sources);
 
 impl std::fmt::Debug for Figures {
@@ -246,7 +246,7 @@ fn gauge(encoder: &mut DescriptorEncoder<'_>, name: &str, help: &str, value: u64
 
 type Labels = Vec<(&'static str, String)>;
 
-/// A gauge with one series for each set of labels.
+/// Encodes a gauge with one series per label set.
 fn gauges(
     encoder: &mut DescriptorEncoder<'_>,
     name: &str,

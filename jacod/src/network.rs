@@ -1,4 +1,4 @@
-//! Builds the node's network, and gives the API its checks.
+//! Builds the node's networking, and exposes its connectivity checks to the API.
 
 pub(crate) mod commands;
 
@@ -62,13 +62,13 @@ impl NodeNetwork for OwnNetwork {
                 None => Device::Unspecified,
             };
             let mut problems = self.discovery.status().borrow().clone().unwrap_or_default().problems;
-            // The paths tell the same, and are newer.
+            // The measured paths carry the same information, and are more recent.
             problems.remove(&NetworkProblem::MeshPeers);
             problems.remove(&NetworkProblem::MeshIsolated);
             let problems = NetworkProblem::KEYS
                 .iter()
                 .filter_map(|(problem, key)| Some(((*key).to_owned(), problems.remove(problem)?)));
-            // `jaco doctor` cannot see the engine's disk by itself.
+            // `jaco doctor` cannot inspect Docker's disk by itself.
             let details = view.get::<NodeStatus>(&self.node.to_string()).map(|status| &status.details);
             let pressure = details.and_then(|details| details.get_key_value(DISK_PRESSURE_DETAIL));
             let problems = problems.chain(pressure.map(|(key, reason)| (key.clone(), reason.clone()))).collect();

@@ -1,4 +1,4 @@
-//! Calls the daemons of other nodes, on the port that is for nodes only.
+//! Calls the daemons of other nodes, on the node-only port.
 
 mod streams;
 
@@ -13,7 +13,7 @@ use jaco_proto::v1;
 use jaco_state::BoxFuture;
 use jaco_types::{ErrorCode, Node, UserError};
 
-/// The client is absent until this node belongs to a cluster.
+/// The client is `None` until this node is part of a cluster.
 #[derive(Clone)]
 pub(crate) struct OtherDaemons(pub(crate) Option<NodeClient>);
 
@@ -22,7 +22,7 @@ impl OtherDaemons {
         self.0.as_ref().ok_or_else(|| UserError::internal("no other node can be asked", "this node has no certificate"))
     }
 
-    /// The engine's log of a container on that node.
+    /// Streams the Docker log of a container on that node.
     pub(crate) async fn engine_log(
         &self,
         node: &Node,

@@ -1,4 +1,4 @@
-//! Keeps the address that a node has chosen for itself, and notices when the machine loses it.
+//! Saves the address that a node selected for itself, and detects when the host loses it.
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
@@ -7,12 +7,14 @@ use jaco_network::InterfaceWatch;
 
 use crate::config::{Config, Earlier, Interface, candidates, choose_address, interfaces, is_stopgap};
 
-/// Time between two looks at the interfaces. An address must be gone at two of them: a renewal of a lease may drop it for a moment.
+/// The interval between interface checks. An address must be missing in two checks, because a DHCP lease renewal may
+/// drop it briefly.
 const INTERVAL: Duration = Duration::from_secs(5);
-/// Longest wait for a change while the node has its address. A look without a change only repeats a note that could not be written.
+/// Maximum wait for a change while the node has its address. A check without a change only retries saving the address
+/// if that failed.
 const IDLE_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Notes the address for the next start.
+/// Saves the address for the next start.
 pub(crate) fn keep(config: &Config) {
     if let IpAddr::V4(address) = config.cluster_addr.ip()
         && let Err(error) = Earlier::keep(&config.data_dir, address, &interfaces().unwrap_or_default())
@@ -21,7 +23,7 @@ pub(crate) fn keep(config: &Config) {
     }
 }
 
-/// Tells the operator about the choice, if there was one to make.
+/// Returns a note that tells the operator which address was selected, if there were several candidates.
 pub(crate) fn note_on_choice(config: &Config) -> String {
     note(config, &interfaces().unwrap_or_default()).unwrap_or_default()
 }
@@ -39,7 +41,8 @@ fn note(config: &Config, interfaces: &[Interface]) -> Option<String> {
     })
 }
 
-/// The address that the next start would take, if that is a reason to start anew: the node's own is back, or one has come in its place.
+/// Returns the address that the next start would select, if that warrants a restart: the node's own address is back, or
+/// a new one has replaced it.
 fn replacement(config: &Config, present: &[Interface]) -> Option<Ipv4Addr> {
     if !config.is_address_chosen {
         return None;
@@ -57,7 +60,7 @@ fn replacement(config: &Config, present: &[Interface]) -> Option<Ipv4Addr> {
     (is_back || has_come_instead).then_some(next)
 }
 
-/// Completes with the address for which the daemon must start anew.
+/// Completes with the new address when the daemon must restart to use it.
 pub(crate) async fn until_replaced(config: &Config) -> Ipv4Addr {
     let own = config.cluster_addr.ip();
     if !own.is_ipv4() || own.is_loopback() {
@@ -68,7 +71,7 @@ pub(crate) async fn until_replaced(config: &Config) -> Ipv4Addr {
     let mut awaited: Option<InterfaceWatch> = None;
     loop {
         until_next_look(awaited.take().map(InterfaceWatch::changed)).await;
-        // It begins before the look, so that no change falls between the two.
+        // Start watching before the check, so that no change is missed in between.
         let watch = InterfaceWatch::begin();
         let Ok(present) = interfaces() else { continue };
         let next = replacement(config, &present);
@@ -91,7 +94,8 @@ pub(crate) async fn until_replaced(config: &Config) -> Ipv4Addr {
     }
 }
 
-/// Never ends right at a change. A new address may come a moment before the old one goes, and would be noted as one beside it.
+/// Waits for the next check, which never directly follows a change: a new address may appear just before the old one is
+/// removed, and would be saved as a secondary address.
 async fn until_next_look(change: Option<impl Future<Output = ()>>) {
     if let Some(change) = change {
         let _unchanged = tokio::time::timeout(IDLE_INTERVAL, change).await;

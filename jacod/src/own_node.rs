@@ -1,4 +1,4 @@
-//! Describes this node to its cluster.
+//! Builds the record that describes this node to its cluster.
 
 use std::collections::BTreeMap;
 
@@ -6,7 +6,7 @@ use jaco_types::{Node, NodeId};
 
 use crate::config::Config;
 
-/// This node's record, without its keys. The API and the port for other nodes may be on different addresses.
+/// Returns this node's record, without its keys. The API and the node port may be on different addresses.
 pub(crate) fn own_record(config: &Config, id: NodeId, now_ms: u64) -> Node {
     Node {
         id,

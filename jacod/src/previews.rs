@@ -1,4 +1,4 @@
-//! Runs the loops that end previews: their expiry on the leader, and the deletion of their data on each node.
+//! Runs the control loops that clean up previews: expiry on the leader, and data deletion on each node.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,9 +14,9 @@ const EXPIRY: &str = "preview-expiry";
 const DATA: &str = "preview-data";
 pub(crate) const PREVIEW_LOOPS: [&str; 2] = [EXPIRY, DATA];
 
-/// Without previews only a change of their records matters.
+/// The interval while there are no previews, when only changes to their records matter.
 const TICK: Duration = Duration::from_secs(60);
-/// While there are some: a new leader, the time and the end of a container wake neither loop.
+/// The interval while previews exist. Neither loop is woken by a new leader, the passing of time, or a container exit.
 const BUSY_TICK: Duration = Duration::from_secs(1);
 
 pub(crate) fn spawn(supervisor: &Supervisor, store: &Arc<dyn Store>, clock: &Arc<dyn Clock>, volumes: &Volumes) {
@@ -48,7 +48,8 @@ impl LoopBody for Expiry {
             commit(&self.store, transaction).await?;
         }
         if has_steps {
-            // A step wakes this loop. On a leader whose clock is ahead, each would lead to the next without a pause.
+            // Each step wakes this loop. On a leader whose clock is ahead, each step would otherwise trigger the next
+            // without any delay.
             context.shutdown.run_until_cancelled(tokio::time::sleep(BUSY_TICK)).await;
         }
         Ok(())

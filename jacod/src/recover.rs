@@ -1,6 +1,6 @@
-//! `jacod recover`: makes this node the only one of its cluster, when the majority is lost for good.
+//! Implements `jacod recover`, which makes this node the only member of its cluster after a permanent quorum loss.
 //!
-//! The node begins a new incarnation of the cluster. The daemon must be stopped.
+//! The node starts a new incarnation of the cluster. The daemon must be stopped.
 
 use std::path::PathBuf;
 
@@ -11,25 +11,27 @@ use serde::Serialize;
 
 use crate::config::Config;
 
-/// Printed before the recovery, and as the reason to ask for `--yes`.
+/// Printed before the recovery, and as the reason why `--yes` is required.
 const WARNING: &str = "this node becomes the only member of the cluster: what only the other nodes have \
      is lost, they are refused until each has joined anew, and if they still run, both sides go on by themselves";
 
-/// Flags of `jacod recover`.
+/// The flags of `jacod recover`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct RecoverArguments {
-    /// Do it: the majority is lost for good.
+    /// Confirm that the quorum is permanently lost.
     #[arg(long)]
     pub(crate) yes: bool,
-    /// No other node of the cluster runs, nor will before it has joined anew: exclusive replicas may start.
+    /// Confirm that all other nodes are off, so exclusive replicas may start.
+    ///
+    /// The other nodes must stay off until they rejoin the cluster.
     #[arg(long)]
     pub(crate) old_nodes_are_off: bool,
-    /// Print the result, or the error, as one JSON object on standard output.
+    /// Print the result or error to stdout as one JSON object.
     #[arg(long, hide = true)]
     pub(crate) json: bool,
 }
 
-/// A cluster that was recovered.
+/// A recovered cluster.
 #[derive(Debug, Serialize)]
 pub(crate) struct Recovered {
     data_dir: PathBuf,
@@ -37,7 +39,7 @@ pub(crate) struct Recovered {
     /// The last log index of the old incarnation on this node.
     state_index: u64,
     hostname: String,
-    /// Host names of the other nodes of the old incarnation.
+    /// The hostnames of the other nodes in the old incarnation.
     old_nodes: Vec<String>,
 }
 
@@ -51,10 +53,10 @@ impl std::fmt::Display for Recovered {
     }
 }
 
-/// Recovers. Blocks.
+/// Recovers the cluster. Blocks.
 ///
 /// # Errors
-/// `usage` without `--yes`, and those of [`Recovery::run`].
+/// Returns `usage` without `--yes`, and the errors of [`Recovery::run`].
 pub(crate) fn run(arguments: &RecoverArguments, config: &Config) -> Result<Recovered, UserError> {
     if !arguments.yes {
         return Err(UserError::new(ErrorCode::Usage, format!("{WARNING}. Say --yes to do it")));

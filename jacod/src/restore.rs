@@ -1,6 +1,6 @@
-//! `jacod restore`: makes this node the only one of a cluster that it restores from a backup.
+//! Implements `jacod restore`, which restores a cluster from a backup with this node as its only member.
 //!
-//! The node begins a new incarnation of the cluster. The daemon must be stopped.
+//! The node starts a new incarnation of the cluster. The daemon must be stopped.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -15,37 +15,39 @@ use crate::VERSION;
 use crate::config::Config;
 use crate::own_node::own_record;
 
-/// Flags of `jacod restore`.
+/// The flags of `jacod restore`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct RestoreArguments {
-    /// The backup.
+    /// Backup file to restore.
     #[arg(long, value_name = "PATH")]
     pub(crate) input: PathBuf,
-    /// The folder `images` of the backup set.
+    /// `images` directory of the backup set.
     #[arg(long, value_name = "PATH")]
     pub(crate) images: Option<PathBuf>,
     /// Name of this node in the restored cluster.
     #[arg(long, value_name = "HOSTNAME")]
     pub(crate) name: String,
-    /// File with the recovery key that `jaco cluster init` printed.
+    /// File with the recovery key from `jaco cluster init`.
     #[arg(long, value_name = "PATH")]
     pub(crate) recovery_key_file: PathBuf,
-    /// No other node of the cluster runs, nor will before it has joined anew: exclusive replicas may start.
+    /// Confirm that all other nodes are off, so exclusive replicas may start.
+    ///
+    /// The other nodes must stay off until they rejoin the cluster.
     #[arg(long)]
     pub(crate) old_nodes_are_off: bool,
-    /// Print the result, or the error, as one JSON object on standard output.
+    /// Print the result or error to stdout as one JSON object.
     #[arg(long, hide = true)]
     pub(crate) json: bool,
 }
 
-/// A cluster that was restored.
+/// A restored cluster.
 #[derive(Debug, Serialize)]
 pub(crate) struct Restored {
     data_dir: PathBuf,
     cluster_id: String,
     snapshot_index: u64,
     hostname: String,
-    /// Set when the configuration has another name than the restored node.
+    /// Set if the configured hostname differs from the name of the restored node.
     #[serde(skip_serializing_if = "Option::is_none")]
     configured_hostname: Option<String>,
 }
@@ -61,15 +63,15 @@ impl std::fmt::Display for Restored {
     }
 }
 
-/// Restores. Blocks.
+/// Restores the cluster. Blocks.
 ///
 /// # Errors
-/// Those of [`Restore::run`], and `validation_failed` for the name or a file that cannot be read.
+/// Returns the errors of [`Restore::run`], and `validation_failed` for an invalid name or an unreadable file.
 pub(crate) fn run(arguments: &RestoreArguments, config: &Config) -> Result<Restored, UserError> {
     run_from(arguments, config, None)
 }
 
-/// The same for files that were fetched from a repository.
+/// Like [`run`], but also for files that were fetched from a repository.
 pub(crate) fn run_from(
     arguments: &RestoreArguments,
     config: &Config,

@@ -1,6 +1,8 @@
-//! `jacod restore-repository`: fetches the store and the images from a repository, and restores them as `jacod restore` does.
+//! Implements `jacod restore-repository`, which fetches the cluster state and the images from a repository and restores
+//! them as `jacod restore` does.
 //!
-//! The login comes as a `RepositoryLogin` on standard input, so that it is in no argument. The volumes follow when the daemon runs.
+//! The credentials arrive as a `RepositoryLogin` on stdin, so that they appear in no argument. The volumes are restored
+//! once the daemon runs.
 
 use std::io::Read;
 use std::os::unix::fs::PermissionsExt;
@@ -17,34 +19,38 @@ use crate::VERSION;
 use crate::config::Config;
 use crate::restore::{self, RestoreArguments, Restored, open_backup, read_recovery_key};
 
-/// Flags of `jacod restore-repository`.
+/// The flags of `jacod restore-repository`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Arguments {
-    /// The address of the repository.
+    /// Address of the repository.
     #[arg(long)]
     repository: String,
-    /// Name of this node in the restored cluster; by default that of the configuration.
+    /// Name of this node in the restored cluster (default: configured name).
     #[arg(long)]
     name: Option<String>,
     /// File with the recovery key.
     #[arg(long)]
     recovery_key_file: PathBuf,
-    /// The newest backup up to this time, in milliseconds since the Unix epoch.
+    /// Use the newest backup up to this Unix time, in milliseconds.
     #[arg(long)]
     at_ms: Option<u64>,
-    /// No other node of the cluster runs.
+    /// Confirm that all other nodes are off.
     #[arg(long)]
     old_nodes_are_off: bool,
-    /// Only say what would be restored.
+    /// Only print what would be restored.
     #[arg(long)]
     dry_run: bool,
-    /// First refuse a data directory that has a cluster, as a restore is to follow the dry run.
+    /// Fail early if the data directory already holds a cluster.
+    ///
+    /// For a dry run that is followed by a restore.
     #[arg(long)]
     check_data_dir: bool,
-    /// First refuse a data directory that a daemon uses, as none will be stopped before the restore.
+    /// Fail early if a daemon is using the data directory.
+    ///
+    /// For a restore that does not stop the daemon first.
     #[arg(long)]
     check_lock: bool,
-    /// Print the result, or the error, as one JSON object on standard output.
+    /// Print the result or error to stdout as one JSON object.
     #[arg(long)]
     pub(crate) json: bool,
 }
@@ -130,7 +136,7 @@ pub(crate) async fn run(arguments: &Arguments, config: &Config) -> Result<Outcom
     })
 }
 
-/// Images may be larger than a temporary directory in memory.
+/// Creates a temporary directory next to the data directory, because the images may not fit into a tmpfs.
 fn folder_beside(data_dir: &Path) -> Result<tempfile::TempDir, UserError> {
     let absolute = std::path::absolute(data_dir).unwrap_or_else(|_| data_dir.to_owned());
     let parent = absolute.ancestors().skip(1).find(|folder| folder.is_dir()).unwrap_or(Path::new("/"));

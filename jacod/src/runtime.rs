@@ -1,4 +1,4 @@
-//! Builds the runtime, and connects it with the network, the ingress and the store.
+//! Builds the container runtime, and connects it to the network, the ingress and the store.
 
 use std::sync::Arc;
 
@@ -14,14 +14,14 @@ use crate::config::Config;
 use crate::stored_logs::OwnLogs;
 use crate::traffic::ClusterTraffic;
 
-/// What the runtime keeps in the data directory.
+/// What the runtime stores in the data directory.
 pub(crate) struct OnDisk {
     pub(crate) files: jaco_runtime::FileOptions,
     pub(crate) images: jaco_runtime::ImageOptions,
     pub(crate) logs: Arc<OwnLogs>,
 }
 
-/// Builds the runtime over the engine that the configuration names.
+/// Builds the runtime for the configured Docker daemon.
 pub(crate) fn build(
     config: &Config,
     replicated_store: &ReplicatedStore,
@@ -47,7 +47,7 @@ pub(crate) fn build(
     Runtime::new(options)
 }
 
-/// Reads the specs of stored revisions, and opens their sealed parts with this node's key.
+/// Reads the specs of stored revisions, and decrypts their encrypted parts with this node's key.
 pub(crate) struct StoredSpecs {
     pub(crate) store: Arc<dyn Store>,
     pub(crate) sealing: Sealing,
@@ -78,7 +78,7 @@ impl SpecOpener for StoredSpecs {
     }
 }
 
-/// The resources that the machine as a whole has used.
+/// Returns the resource usage counters of the entire host.
 fn machine_counters() -> Option<Counters> {
     HostSampler::counters().map(|host| Counters {
         busy: host.busy,

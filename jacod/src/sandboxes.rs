@@ -1,4 +1,4 @@
-//! Connects the sandboxes with the other nodes and with the ingress, and runs their tasks.
+//! Connects the sandboxes to the other nodes and the ingress, and runs their tasks.
 
 pub(crate) mod machine;
 
@@ -17,7 +17,7 @@ use jaco_types::{Node, UserError};
 use crate::other_nodes::OtherDaemons;
 use crate::stop_order::{SANDBOX_GATEWAY, SANDBOXES};
 
-/// The caller has a shorter limit of its own.
+/// The caller applies its own, shorter timeout.
 const OFFER_LIMIT: Duration = Duration::from_secs(30);
 
 impl Peers for OtherDaemons {
@@ -30,7 +30,7 @@ impl Peers for OtherDaemons {
     }
 }
 
-/// Where the ingress sends the requests for sandboxes. They wait there until the gateway runs.
+/// Binds the listener to which the ingress forwards sandbox requests. They wait in its queue until the gateway runs.
 pub(crate) fn gateway_listener() -> std::io::Result<TcpListener> {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
     listener.set_nonblocking(true)?;
@@ -50,7 +50,7 @@ pub(crate) fn spawn(supervisor: &Supervisor, sandboxes: &Sandboxes) {
 }
 
 pub(crate) fn spawn_gateway(supervisor: &Supervisor, sandboxes: &Sandboxes, api: &Api, listener: &Arc<TcpListener>) {
-    // Most clusters have no sandboxes, and pay nothing for them.
+    // Initialize lazily: most clusters have no sandboxes and should not pay for them.
     let site = OnceLock::new();
     let api = api.clone();
     let listener = Arc::clone(listener);

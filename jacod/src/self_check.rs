@@ -1,4 +1,4 @@
-//! Keeps a machine from running anything while it may be a copy of a node, or an earlier state of one.
+//! Prevents a host from running anything while it may be a clone of a node, or a node restored from a snapshot.
 
 use std::time::Duration;
 
@@ -8,15 +8,15 @@ use tokio::sync::watch;
 
 use crate::config::Config;
 
-/// Time between two tries, while the engine does not answer.
+/// The retry delay while Docker is not responding.
 const RETRY: Duration = Duration::from_secs(1);
-/// A check that takes longer is logged.
+/// A check that takes longer than this is logged.
 const SLOW: Duration = Duration::from_secs(5);
 
-/// The outcomes of the store's check of this node's disk.
+/// The results of the store's startup check of this node's disk.
 pub(crate) type Checks = watch::Receiver<SelfCheck>;
 
-/// Waits for an outcome that is wanted. Never returns when the store is gone.
+/// Waits for a result that satisfies `is_wanted`. Never returns if the store is gone.
 pub(crate) async fn until(checks: &mut Checks, is_wanted: impl Fn(&SelfCheck) -> bool) -> SelfCheck {
     let found = checks.wait_for(is_wanted).await.map(|check| check.clone());
     match found {
@@ -25,8 +25,8 @@ pub(crate) async fn until(checks: &mut Checks, is_wanted: impl Fn(&SelfCheck) ->
     }
 }
 
-/// Waits until the node may run containers, and returns the outcome then; `None` when it turns out to be a copy after it has opened a
-/// session. On any other copy it never returns.
+/// Waits until the node may run containers, and returns the result at that point. Returns `None` if the node turns out
+/// to be a clone after it has opened a session. On any other clone, it never returns.
 pub(crate) async fn until_cleared(checks: &mut Checks, config: &Config, cluster_id: &str) -> Option<SelfCheck> {
     let has_ended = |check: &SelfCheck| check.clearance().is_some();
     if tokio::time::timeout(SLOW, until(checks, has_ended)).await.is_err() {
@@ -36,7 +36,7 @@ pub(crate) async fn until_cleared(checks: &mut Checks, config: &Config, cluster_
         Clearance::StopForGood { original } => {
             tracing::error!("{}", jaco_api::is_copy(&original).message);
             stop_containers(config, cluster_id).await;
-            // The kernel's mesh outlives the daemon, and would draw the node's traffic to this machine.
+            // The kernel mesh outlives the daemon, and would attract the node's traffic to this host.
             if let Err(error) = jaco_network::remove_from_host(config.engine(), config.helper_socket()).await {
                 tracing::warn!(%error, "the mesh may be left on this copy; `jacod clean-network` removes it");
             }
@@ -52,7 +52,8 @@ pub(crate) async fn until_cleared(checks: &mut Checks, config: &Config, cluster_
     }
 }
 
-/// Stops the cluster's containers, which may have started before any other node answered. Tries until the engine has done it.
+/// Stops the cluster's containers, which may have started before any other node responded. Retries until Docker has
+/// stopped them.
 pub(crate) async fn stop_containers(config: &Config, cluster_id: &str) {
     let engine = DockerEngine::new(config.docker_socket.display().to_string());
     while let Err(error) = jaco_runtime::stop_all(&engine, cluster_id).await {

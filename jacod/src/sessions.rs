@@ -1,4 +1,4 @@
-//! Connects this node's sessions with the other parts of the daemon.
+//! Connects this node's sessions to the other daemon components.
 
 use std::net::Ipv4Addr;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -17,10 +17,10 @@ use crate::demand::DemandMeter;
 use crate::own_node::own_record;
 use crate::trust::Trust;
 
-/// A node with many containers has many interfaces, so they are not listed for each heartbeat.
+/// A node with many containers has many interfaces, so they are not listed for every heartbeat.
 const ADDRESS_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Collects the facts that this node reports.
+/// Collects the data that this node reports to the leader.
 pub(crate) struct NodeFacts {
     replicated_store: ReplicatedStore,
     meter: Arc<DemandMeter>,
@@ -104,7 +104,7 @@ impl SessionSource for NodeFacts {
     }
 }
 
-/// Passes on the events of this node's session: leases, contact with a majority, and its removal.
+/// Forwards the events of this node's session: lease renewals, quorum contact, and the node's removal.
 pub(crate) struct SessionReceiver {
     pub(crate) lease: LeaseHandle,
     pub(crate) replicated_store: ReplicatedStore,

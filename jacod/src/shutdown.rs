@@ -1,6 +1,7 @@
-//! Stops the containers when the daemon is stopped because the machine shuts down.
+//! Stops the containers when the daemon is stopped because the host is shutting down.
 //!
-//! systemd stops the daemon before the engine. Containers that were left to the engine would end without names and without the mesh.
+//! systemd stops the daemon before Docker. Containers left for Docker to stop would shut down without DNS and without
+//! the mesh.
 
 use std::time::Duration;
 
@@ -10,13 +11,13 @@ use sd_notify::NotifyState;
 use crate::config::Config;
 use crate::sockets;
 
-/// The service manager is asked this often for more time, and for this much.
+/// How often systemd is asked to extend the stop timeout, and by how much.
 const ASK_EVERY: Duration = Duration::from_secs(5);
 const MORE_MICROSECONDS: u32 = 30_000_000;
 
-/// Returns at once when only the daemon stops.
+/// Returns immediately if only the daemon is stopping.
 pub(crate) async fn stop_containers(config: &Config, runtime: &Runtime) {
-    // `ExecStop` of the unit makes this folder: the daemon has no right to ask systemd.
+    // The unit's `ExecStop` creates this directory, because the daemon is not permitted to query systemd.
     if std::fs::remove_dir(config.unix_socket.with_file_name("shutting-down")).is_err() {
         return;
     }

@@ -1,11 +1,11 @@
-//! Keeps sockets open while the daemon restarts, with the help of the service manager.
+//! Keeps sockets open across daemon restarts, using systemd.
 //!
-//! systemd binds the control socket (`jaco.socket`) and keeps the sockets of the ingress, HTTP listeners and published ports alike, in
-//! its descriptor store, so that an upgrade of `jacod` refuses no connection: they wait in the kernel's queue until the next process
-//! accepts them.
+//! systemd binds the control socket (`jaco.socket`) and keeps the ingress sockets, both HTTP listeners and published
+//! ports, in its file descriptor store. An upgrade of `jacod` therefore refuses no connections: they wait in the
+//! kernel's queue until the next process accepts them.
 //!
-//! A descriptor is known by its name alone: `ingress-http`, `ingress-https`, `dns-udp` and `dns-tcp`, or
-//! `port-tcp-8080` and `port-udp-53` for published ports.
+//! A descriptor is identified only by its name: `ingress-http`, `ingress-https`, `dns-udp` and `dns-tcp`, or names such
+//! as `port-tcp-8080` and `port-udp-53` for published ports.
 
 use std::collections::BTreeMap;
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
@@ -19,17 +19,17 @@ use jaco_network::DnsSockets;
 use jaco_types::Protocol;
 use sd_notify::NotifyState;
 
-/// Name of the control socket among inherited descriptors (`FileDescriptorName=` of the unit, or its default).
+/// The names of the control socket among inherited descriptors: the unit's `FileDescriptorName=`, or its default.
 const CONTROL: &[&str] = &["jaco.socket", "control"];
-/// Names of the resolver's sockets, and of the network helper's.
+/// The names of the resolver's sockets and of the network helper's socket.
 const DNS: [&str; 2] = ["dns-udp", "dns-tcp"];
 const HELPER: &str = "network-helper";
-/// Mode of the control socket: only its owner and its group may use it.
+/// The control socket's mode: only its owner and group may use it.
 const CONTROL_MODE: u32 = 0o660;
-/// Group that may use the control socket.
+/// The group that may use the control socket.
 const GROUP: &str = "jaco";
 
-/// The descriptors that the service manager passed to this process.
+/// The file descriptors that systemd passed to this process.
 #[derive(Debug, Default)]
 pub(crate) struct Inherited {
     by_name: BTreeMap<String, Vec<OwnedFd>>,
@@ -38,7 +38,7 @@ pub(crate) struct Inherited {
 /// Why a socket is not available.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum SocketError {
-    /// The control socket's folder cannot be made.
+    /// The control socket's directory cannot be created.
     #[error("the folder of the control socket {path} cannot be made")]
     Folder {
         /// The socket.
@@ -47,7 +47,7 @@ pub(crate) enum SocketError {
         #[source]
         source: std::io::Error,
     },
-    /// Another daemon answers on it.
+    /// Another daemon is listening on the socket.
     #[error("{path} is in use: another jacod runs on this socket")]
     InUse {
         /// The socket.
@@ -65,13 +65,13 @@ pub(crate) enum SocketError {
 }
 
 impl Inherited {
-    /// Takes over the descriptors that the service manager passed; none when it passed none.
+    /// Takes ownership of the file descriptors that systemd passed, if any.
     #[allow(unsafe_code)]
     pub(crate) fn take() -> std::io::Result<Inherited> {
         let mut inherited = Inherited::default();
         for (descriptor, name) in sd_notify::listen_fds_with_names()? {
-            // Safety: the service manager gave these descriptors to this process, the call above checked that they are meant for
-            // this process id, and each is taken once, here.
+            // Safety: systemd passed these descriptors to this process, the call above checked that they are meant for
+            // this process ID, and each is taken exactly once, here.
             let owned = unsafe { OwnedFd::from_raw_fd(descriptor) };
             inherited.by_name.entry(name).or_default().push(owned);
         }
@@ -82,7 +82,7 @@ impl Inherited {
         names.iter().filter_map(|name| self.by_name.remove(*name)).flatten().collect()
     }
 
-    /// The control socket: inherited, or bound here with mode 0660 and group `jaco` where that group exists.
+    /// Returns the inherited control socket, or binds it with mode 0660 and the group `jaco`, if that group exists.
     pub(crate) fn control(&mut self, path: &Path) -> Result<std::os::unix::net::UnixListener, SocketError> {
         if let Some(inherited) = self.take_named(CONTROL).pop() {
             return Ok(inherited.into());
@@ -90,7 +90,7 @@ impl Inherited {
         bind_control(path)
     }
 
-    /// Ingress listeners kept by the service manager that are bound to one of these addresses.
+    /// Returns the ingress listeners retained by systemd that are bound to one of these addresses.
     pub(crate) fn http(&mut self, scheme: Scheme, addresses: &[SocketAddr]) -> Vec<TcpListener> {
         let kept = self.take_named(&[&listener_name(scheme)]).into_iter().map(TcpListener::from).collect();
         close_others(scheme, kept, addresses)
@@ -100,7 +100,7 @@ impl Inherited {
         self.take_named(&[HELPER]).pop().map(Into::into)
     }
 
-    /// The resolver's sockets, if the service manager has kept them on this port.
+    /// Returns the resolver's sockets, if systemd retained them on this port.
     pub(crate) fn dns(&mut self, port: u16) -> KeptDns {
         let [udp, tcp] = DNS.map(|name| self.take_named(&[name]).pop());
         let has_any = udp.is_some() || tcp.is_some();
@@ -112,7 +112,7 @@ impl Inherited {
         KeptDns { port, sockets: Mutex::new(kept) }
     }
 
-    /// Sockets of published ports kept by the service manager.
+    /// Returns the published port sockets retained by systemd.
     pub(crate) fn ports(&mut self) -> Vec<PortSocket> {
         let mut ports = Vec::new();
         for (name, descriptors) in std::mem::take(&mut self.by_name) {
@@ -128,24 +128,24 @@ impl Inherited {
     }
 }
 
-/// Name of the kept listeners of the ingress.
+/// Returns the descriptor name of the ingress listeners.
 fn listener_name(scheme: Scheme) -> String {
     format!("ingress-{}", scheme.as_str())
 }
 
-/// Name of the kept socket of a published port.
+/// Returns the descriptor name of a published port's socket.
 fn port_name(protocol: Protocol, port: u16) -> String {
     format!("port-{}-{port}", protocol.as_str())
 }
 
-/// Transport of the published port with this name; `None` for any other name.
+/// Returns the protocol of the published port with this descriptor name, or `None` for any other name.
 fn protocol_of(name: &str) -> Option<Protocol> {
     let (_, port) = name.rsplit_once('-')?;
     let port = port.parse().ok()?;
     [Protocol::Tcp, Protocol::Udp].into_iter().find(|protocol| port_name(*protocol, port) == name)
 }
 
-/// Closes the kept listeners that are bound to none of these addresses, and returns the rest.
+/// Closes the retained listeners that are not bound to one of these addresses, and returns the rest.
 pub(crate) fn close_others(scheme: Scheme, kept: Vec<TcpListener>, addresses: &[SocketAddr]) -> Vec<TcpListener> {
     let (matching, stale): (Vec<TcpListener>, Vec<TcpListener>) =
         kept.into_iter().partition(|listener| listener.local_addr().is_ok_and(|bound| addresses.contains(&bound)));
@@ -156,13 +156,13 @@ pub(crate) fn close_others(scheme: Scheme, kept: Vec<TcpListener>, addresses: &[
             scheme.as_str()
         );
         for listener in stale {
-            // Shut down, not just closed: the manager still has a duplicate, and until that is closed, too, the new
-            // listener could not bind.
+            // Shut down instead of just closing: systemd still holds a duplicate, and the new listener could not bind
+            // until that is closed too.
             if let Err(error) = TcpStream::from(OwnedFd::from(listener)).shutdown(Shutdown::Both) {
                 tracing::debug!(%error, "a kept listener was closed already");
             }
         }
-        // This closes every descriptor with the name. Those in use are handed over again.
+        // This closes every descriptor with this name. Those in use are stored again.
         give_up(&listener_name(scheme));
     }
     matching
@@ -190,21 +190,21 @@ pub(crate) fn bind_control(path: &Path) -> Result<std::os::unix::net::UnixListen
     Ok(listener)
 }
 
-/// Hands the ingress's HTTP listeners to the service manager to keep. Without a manager that can do so, nothing happens.
+/// Stores the ingress's HTTP listeners in systemd's file descriptor store. Does nothing if there is no such store.
 pub(crate) fn keep_http(scheme: Scheme, listeners: &[impl AsFd]) {
     for listener in listeners {
         hand_over(&listener_name(scheme), listener.as_fd());
     }
 }
 
-/// Keeps the sockets of the resolver, so that queries wait in them while the daemon restarts.
+/// Retains the resolver's sockets, so that queries queue up in them while the daemon restarts.
 pub(crate) struct KeptDns {
     port: u16,
     sockets: Mutex<Option<DnsSockets>>,
 }
 
 impl KeptDns {
-    /// Duplicates of the sockets, which are bound at the first call.
+    /// Returns duplicates of the sockets, binding them on the first call.
     pub(crate) fn sockets(&self) -> std::io::Result<DnsSockets> {
         let mut kept = self.sockets.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(sockets) = &*kept {
@@ -223,7 +223,7 @@ impl KeptDns {
     }
 }
 
-/// Keeps the sockets of published ports: here for the next cycle of this process, and with the service manager for the next process.
+/// Retains the sockets of published ports: in this process for the next cycle, and in systemd for the next process.
 #[derive(Debug, Default)]
 pub(crate) struct KeptPorts(Mutex<BTreeMap<(Protocol, u16), OwnedFd>>);
 
@@ -232,7 +232,7 @@ impl KeptPorts {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The sockets that the ingress of the previous cycle had open.
+    /// Takes the sockets that the previous cycle's ingress had open.
     pub(crate) fn take(&self) -> Vec<PortSocket> {
         let open = std::mem::take(&mut *self.lock());
         open.into_iter()
@@ -243,11 +243,11 @@ impl KeptPorts {
             .collect()
     }
 
-    /// Closes every port for good, because a node without a cluster has no containers behind them.
+    /// Closes every port permanently, because a node without a cluster has no containers behind them.
     pub(crate) fn close(&self) {
         for ((protocol, port), socket) in std::mem::take(&mut *self.lock()) {
             if protocol == Protocol::Tcp {
-                // The service manager has a duplicate, which would go on taking connections.
+                // systemd holds a duplicate, which would keep accepting connections.
                 if let Err(error) = TcpStream::from(socket).shutdown(Shutdown::Both) {
                     tracing::debug!(port, %error, "a published port was closed already");
                 }
@@ -274,7 +274,7 @@ impl PortKeeper for KeptPorts {
     }
 }
 
-/// Hands a socket to the service manager to keep. Doing so again is harmless, because the manager drops duplicates.
+/// Stores a socket in systemd's file descriptor store. Repeating this is harmless, because systemd drops duplicates.
 fn hand_over(name: &str, socket: BorrowedFd<'_>) {
     let state = [NotifyState::FdStore, NotifyState::FdName(name)];
     if let Err(error) = sd_notify::notify_with_fds(&state, &[socket]) {
@@ -282,12 +282,12 @@ fn hand_over(name: &str, socket: BorrowedFd<'_>) {
     }
 }
 
-/// Closes every descriptor that the manager keeps by this name.
+/// Closes every descriptor that systemd stores under this name.
 fn give_up(name: &str) {
     notify(&[NotifyState::FdStoreRemove, NotifyState::FdName(name)]);
 }
 
-/// Sends its state to the service manager. Without one, nothing happens.
+/// Sends state notifications to systemd. Does nothing without systemd.
 pub(crate) fn notify(state: &[NotifyState<'_>]) {
     if let Err(error) = sd_notify::notify(state) {
         tracing::warn!(%error, "the service manager could not be notified");

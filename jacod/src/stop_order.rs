@@ -1,10 +1,10 @@
-//! Names the daemon's tasks, and defines the order in which they stop.
+//! Defines the names of the daemon's tasks, and the order in which they stop.
 
 use jaco_certificates::ISSUER;
 use jaco_controlplane::{CERTIFICATE, DATA_KEY, LEADER_LOOPS, UPGRADES};
 use jaco_network::NETWORK_LOOPS;
 
-/// Task that keeps desired replicas in line with deployments.
+/// The task that reconciles desired replicas with deployments.
 pub(crate) const SCHEDULER: &str = "scheduler";
 pub(crate) const RUNTIME: &str = "runtime";
 pub(crate) const ROUTES: &str = "ingress-routes";
@@ -15,7 +15,7 @@ pub(crate) const REVOCATIONS: &str = "revocation-times";
 pub(crate) const NODE_PORT: &str = "members";
 pub(crate) const API_TLS: &str = "api-tls";
 pub(crate) const DASHBOARD_SITE: &str = "dashboard-site";
-/// Task that carries on a replacement of the cluster's certificate authority.
+/// The task that advances a rotation of the cluster CA.
 pub(crate) const AUTHORITY: &str = "certificate-authority";
 pub(crate) const ALERTS: &str = "alerts";
 pub(crate) const BACKUPS: &str = "backups";
@@ -30,17 +30,18 @@ pub(crate) const UNUSED_CONNECTIONS: &str = "unused-connections";
 
 /// The order in which tasks stop.
 pub(crate) const STOP_ORDER: &[&[&str]] = &[
-    // The leader's loops for nodes must not judge other nodes while this one stops hearing them.
+    // The leader's node loops must not evaluate other nodes while this node stops receiving their heartbeats.
     LEADER_LOOPS,
-    // Tasks that take requests stop before those that carry them out.
+    // Tasks that accept requests stop before those that execute them.
     &[API, API_TLS, DASHBOARD_SITE, SANDBOX_GATEWAY],
     &[ALERTS, BACKUPS, SANDBOXES, DEMAND, UPGRADES, FREED_MEMORY, FAILED_REQUESTS, crate::usage_history::USAGE_HISTORY],
     &crate::files::FILE_LOOPS,
     &crate::previews::PREVIEW_LOOPS,
     &[ISSUER, SCHEDULER, RUNTIME, NETWORK_LOOPS, ROUTES, PORTS, METRICS, REVOCATIONS, CERTIFICATE, DATA_KEY, AUTHORITY],
-    // After the runtime, whose pulls would else fail and be reported, and whose removals wait for the last lines of a log.
+    // After the runtime: otherwise its pulls would fail and be reported, and its container removals wait for the last
+    // log lines.
     &crate::images::IMAGE_TASKS,
     &crate::stored_logs::LOG_TASKS,
-    // All others need the connections between nodes, and the store.
+    // All other tasks need the connections between nodes and the store.
     &[UNUSED_CONNECTIONS, SESSION, NODE_PORT, STORE],
 ];

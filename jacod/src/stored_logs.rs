@@ -1,4 +1,4 @@
-//! Connects the stored logs with the engine, the runtime and the other nodes, and runs their tasks.
+//! Connects the stored container logs to Docker, the runtime and the other nodes, and runs their tasks.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -45,7 +45,7 @@ pub(crate) fn build(
     })
 }
 
-/// A disk that cannot be measured is no reason to delete lines.
+/// Returns the disk space at a path. A disk that cannot be measured counts as empty, so that no lines are deleted.
 fn space_at(folder: &Path) -> Space {
     let Some((free, size)) = folder.ancestors().find_map(|folder| jaco_fs::disk_space(folder).ok()) else {
         return Space { free: u64::MAX, reserve: 0 };
@@ -89,7 +89,7 @@ fn spawn_export(supervisor: &Supervisor, logs: Logs, settings: Option<ExportSett
     });
 }
 
-/// The logs as the runtime needs them.
+/// Adapts the stored logs for the runtime.
 pub(crate) struct OwnLogs {
     logs: Logs,
     followed: std::sync::Mutex<Followed>,

@@ -1,4 +1,4 @@
-//! Connects the runtime's withdrawal of a container with the ingress, the names and the other nodes.
+//! Withdraws a container from the ingress, DNS and the other nodes before the runtime stops it.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Holds this node's certificate and keys, the authorities that it trusts, and the record of its join.
+//! Holds this node's certificate and keys, the CAs that it trusts, and its join record.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -10,10 +10,10 @@ use jaco_identity::{
     SealSecretKey, ServerOptions, SystemWallClock, Trust as TrustedAuthorities,
 };
 
-/// A TLS handshake that takes longer is given up.
+/// A TLS handshake that takes longer is aborted.
 pub(crate) const HANDSHAKE: Duration = Duration::from_secs(5);
 
-/// The certificate, keys and trusted authorities of a node. A node that belongs to no cluster has none.
+/// A node's certificate, keys and trusted CAs. A node that is not part of a cluster has none.
 #[derive(Debug)]
 pub(crate) struct Trust {
     pub(crate) record: JoinRecord,
@@ -23,10 +23,10 @@ pub(crate) struct Trust {
 }
 
 impl Trust {
-    /// Reads the installed files; `None` before the node was initialised or joined.
+    /// Reads the installed files. Returns `None` before the node is initialized or has joined.
     ///
     /// # Errors
-    /// Files that are damaged or do not belong together, each named.
+    /// Fails if files are corrupt or do not match each other. The error names them.
     pub(crate) fn load(data_dir: &Path) -> anyhow::Result<Option<Trust>> {
         let directory = NodeDirectory::open(data_dir)?;
         let Some(record) = directory.read_join()? else { return Ok(None) };
@@ -50,17 +50,17 @@ impl Trust {
         }
     }
 
-    /// Takes connections on the API's port.
+    /// Returns the TLS acceptor for the API port.
     pub(crate) fn api_acceptor(&self) -> anyhow::Result<Acceptor> {
         Ok(Acceptor::api(self.server_options())?)
     }
 
-    /// Takes connections on the port for other nodes.
+    /// Returns the TLS acceptor for the node port.
     pub(crate) fn nodes_acceptor(&self) -> anyhow::Result<Acceptor> {
         Ok(Acceptor::nodes(self.server_options())?)
     }
 
-    /// Makes connections to other nodes.
+    /// Returns the TLS connector for connections to other nodes.
     pub(crate) fn connector(&self) -> anyhow::Result<Connector> {
         Ok(Connector::new(ClientOptions {
             trust: TrustedAuthorities::Authorities(Arc::clone(&self.authorities)),

@@ -1,4 +1,4 @@
-//! Takes a sample of this node, its containers, volumes and routes every 10 s, for the history and the vitals.
+//! Samples this node and its containers, volumes and routes every 10 s, for the usage history and the node health data.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -21,7 +21,7 @@ use crate::disks::{measure_disks, own_curves, pressure, pressure_report};
 
 pub(crate) const USAGE_HISTORY: &str = "usage-history";
 
-/// The sizes of volumes, by their names in the engine.
+/// Volume sizes by Docker volume name.
 type Sizes = BTreeMap<String, u64>;
 
 pub(crate) struct Sampler {
@@ -61,10 +61,10 @@ impl Sampler {
         let mut counted = (Instant::now(), self.ingress.stats().routes);
         let mut recent_answers = RecentAnswers::default();
         let mut disk_watches = DiskWatches::default();
-        // It begins the first period. Otherwise that would have no sample, and its requests would be lost.
+        // This starts the first period, which would otherwise have no sample and lose its requests.
         self.runtime.usage_in(&mut period).await;
         loop {
-            // A sample is of the slot that has just ended.
+            // A sample covers the interval that has just ended.
             let now_ms = self.clock.now_ms();
             let end_ms = next_sample_ms(now_ms);
             sleep(Duration::from_millis(end_ms - now_ms)).await;
@@ -96,7 +96,7 @@ impl Sampler {
         }
     }
 
-    /// Apart from the samples, which wait for the engine and write to a disk.
+    /// Runs separately from the sampling, which waits for Docker and writes to disk.
     async fn report_disk_pressure(&self, engine: &watch::Sender<EngineInfo>) {
         let mut found = None;
         loop {
@@ -106,7 +106,7 @@ impl Sampler {
                 (self.data_dir.clone(), found.is_some(), !data_root.is_empty());
             let measure = move || pressure(&[Path::new(&data_root), Path::new(&layer_root), &data_dir], has_pressure);
             found = tokio::task::spawn_blocking(measure).await.unwrap_or_default();
-            // Until the engine has named its folders, an earlier report about them stays.
+            // Keep an earlier report about Docker's directories until Docker has reported where they are.
             if (knows_engine || found.is_some())
                 && let Some(report) = pressure_report(&self.store.view(), self.node, found.clone())
                 && let Err(error) = commit(&self.store, report).await
@@ -130,11 +130,11 @@ impl Sampler {
         }
     }
 
-    /// Asks for what may take the engine long, so that no sample waits for it.
+    /// Runs the Docker queries that may be slow, so that no sample waits for them.
     async fn ask_engine(&self, sizes: &watch::Sender<Sizes>, engine: &watch::Sender<EngineInfo>) {
         let mut schedule = VolumeSchedule::default();
         loop {
-            // An engine that does not answer still has its disk.
+            // If Docker does not respond, keep the previous info: its disk still exists.
             if let Some(info) = self.engine.info().await {
                 engine.send_replace(info.clone());
             }
@@ -164,7 +164,7 @@ fn used(usage: &Usage) -> Used {
     }
 }
 
-/// The answers that a route has given since the ingress made it.
+/// Returns a route's response totals since the ingress created it.
 fn all_answers(routes: &BTreeMap<String, RouteStats>, route: &str) -> Answers {
     let Some(Finished { requests, duration_micros, .. }) = routes.get(route).map(|stats| &stats.finished) else {
         return Answers::default();

@@ -1,4 +1,4 @@
-//! `jacod verify-backup`: restores a backup into a directory that is thrown away, and reports its content.
+//! Implements `jacod verify-backup`, which restores a backup into a temporary directory and reports its contents.
 
 use std::collections::BTreeMap;
 use std::os::unix::fs::PermissionsExt;
@@ -12,19 +12,19 @@ use serde::Serialize;
 use crate::VERSION;
 use crate::restore::{open_backup, read_recovery_key};
 
-/// Flags of `jacod verify-backup`.
+/// The flags of `jacod verify-backup`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct VerifyArguments {
     #[arg(long)]
     input: PathBuf,
     #[arg(long)]
     recovery_key_file: Option<PathBuf>,
-    /// Print the result, or the error, as one JSON object on standard output.
+    /// Print the result or error to stdout as one JSON object.
     #[arg(long)]
     pub(crate) json: bool,
 }
 
-/// The content of a backup that could be restored.
+/// The contents of a successfully restored backup.
 #[derive(Debug, Serialize)]
 pub(crate) struct Content {
     cluster_id: String,
@@ -32,7 +32,7 @@ pub(crate) struct Content {
     taken_at: String,
     jaco_version: String,
     nodes: Vec<String>,
-    /// The active revision of each.
+    /// The active revision of each deployment.
     deployments: BTreeMap<String, u64>,
     counts: BTreeMap<&'static str, usize>,
     recovery_key_checked: bool,

@@ -1,4 +1,4 @@
-//! Gives the lookout the vitals of this node, and those of the others.
+//! Provides the problem detector with the health data of this node and the other nodes.
 
 use std::time::Duration;
 
@@ -12,11 +12,11 @@ use tokio::sync::watch;
 
 use crate::other_nodes::OtherDaemons;
 
-/// `jaco status` is answered without the vitals of a node that takes longer.
+/// If a node takes longer, `jaco status` responds without its health data.
 const DEADLINE: Duration = Duration::from_millis(500);
 
 pub(crate) struct NodeSources {
-    /// Without the export.
+    /// The sampled health data, without the log export status.
     pub(crate) sampled: watch::Receiver<v1::Vitals>,
     pub(crate) logs: Logs,
     pub(crate) sandboxes: Option<jaco_sandboxes::Sandboxes>,

@@ -1,4 +1,4 @@
-//! Gives the commands on volumes this node's runtime.
+//! Adapts this node's runtime for the volume commands.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

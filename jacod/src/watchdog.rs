@@ -1,7 +1,8 @@
-//! Feeds the service manager's watchdog while the daemon's tasks make progress.
+//! Feeds the systemd watchdog while the daemon's tasks make progress.
 //!
-//! A daemon that hangs does not feed it, and the service manager kills it and starts it again. Progress means that loops
-//! finish their passes, and that consensus and the container runtime still answer. That this task still runs proves nothing.
+//! A hung daemon stops feeding it, and systemd kills and restarts the daemon. Progress means that control loops finish
+//! their passes, and that consensus and the container runtime still respond. That this task itself still runs proves
+//! nothing.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -13,28 +14,28 @@ use tokio::time::Instant;
 
 use crate::sockets;
 
-/// A task without progress for this long hangs: every call of a pass has a deadline far below it.
+/// A task without progress for this long is hung: every call in a pass has a much shorter timeout.
 const STALLED: Duration = Duration::from_secs(120);
-/// Longest time between two cycles, when there are no tasks. The wipe after a removal may take a minute and a half.
+/// Maximum time between two cycles, when there are no tasks. The wipe after a node removal may take 90 s.
 const BETWEEN: Duration = Duration::from_secs(300);
-/// Number of times that the watchdog is fed within the manager's timeout.
+/// How many times the watchdog is fed per systemd watchdog timeout.
 const FEEDS: u32 = 3;
 
-/// The task that feeds the watchdog. It ends when this is dropped.
+/// The task that feeds the watchdog. It stops when this value is dropped.
 pub(crate) struct Watchdog {
     watched: Arc<Mutex<Watched>>,
     _task: JoinSet<()>,
 }
 
 enum Watched {
-    /// The tasks of the present cycle.
+    /// The tasks of the current cycle.
     Cycle(Supervisor),
-    /// No tasks since this time, between two cycles.
+    /// Between two cycles, with no tasks since this time.
     Between(Instant),
 }
 
 impl Watchdog {
-    /// Begins to feed. Does nothing if the service manager has no watchdog for this daemon.
+    /// Starts feeding the watchdog. Does nothing if systemd has no watchdog enabled for this daemon.
     pub(crate) fn start() -> Self {
         Watchdog::feeding(sd_notify::watchdog_enabled(), || sockets::notify(&[NotifyState::Watchdog]))
     }

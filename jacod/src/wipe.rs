@@ -8,17 +8,18 @@ use jaco_runtime::DockerEngine;
 
 use crate::config::Config;
 
-/// Time between two tries, while the engine does not answer.
+/// The retry delay while Docker is not responding.
 const RETRY: Duration = Duration::from_secs(2);
-/// If the engine fails for longer, its containers are left to the operator. A container that takes long to stop is no failure.
+/// If Docker keeps failing for longer, the containers are left to the operator. A container that is slow to stop is not
+/// a failure.
 const PATIENCE: Duration = Duration::from_secs(60);
 
 /// Removes the cluster's containers from this node and moves its state aside.
 ///
 /// # Errors
-/// Files that cannot be moved. A failure of the engine is only logged: its containers stay.
+/// Fails if files cannot be moved. A Docker failure is only logged, and the containers remain.
 pub(crate) async fn wipe(config: &Config, cluster_id: &str, now_ms: u64) -> anyhow::Result<()> {
-    // The guard keeps its orders, and the firewall its rules, while a container may be left.
+    // The guard keeps its container list, and the firewall its rules, as long as a container may remain.
     if remove_containers(config, cluster_id).await {
         if let Err(error) = crate::fencing::orders_dir(config).write(&jaco_guard::GuardOrders::default()) {
             tracing::warn!(%error, "the guard still has its orders");
@@ -27,7 +28,7 @@ pub(crate) async fn wipe(config: &Config, cluster_id: &str, now_ms: u64) -> anyh
             tracing::warn!(%error, "rules or routes of the cluster are left; `jacod clean-network` removes them");
         }
     }
-    // The directory is missing when no container had secrets.
+    // The directory does not exist if no container had secrets.
     drop(std::fs::remove_dir_all(crate::files::layout(config).secrets));
     let data_dir = config.data_dir.clone();
     let moved = tokio::task::spawn_blocking(move || move_aside(&data_dir, now_ms));
@@ -38,7 +39,8 @@ pub(crate) async fn wipe(config: &Config, cluster_id: &str, now_ms: u64) -> anyh
     Ok(())
 }
 
-/// Returns whether all containers are gone. A stop signal waits for this: a daemon that is never started again would leave them running.
+/// Returns whether all containers were removed. A stop signal waits for this, because a daemon that is never restarted
+/// would leave them running.
 async fn remove_containers(config: &Config, cluster_id: &str) -> bool {
     let engine = DockerEngine::new(config.docker_socket.display().to_string());
     let mut fails_since = None;

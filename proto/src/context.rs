@@ -1,4 +1,4 @@
-//! Converts the entries of a build's context.
+//! Converts build context entries to and from their wire form.
 
 use jaco_types::{ContextContent, ContextEntry};
 
@@ -17,7 +17,7 @@ impl From<&ContextEntry> for v1::ContextEntry {
 }
 
 impl v1::ContextEntry {
-    /// The entry; `None` if its digest has the wrong length.
+    /// Decodes the entry. Returns `None` if its digest has the wrong length.
     pub fn read(self) -> Option<ContextEntry> {
         let content = match self.content {
             None => ContextContent::Directory,

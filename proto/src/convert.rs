@@ -4,11 +4,11 @@ use jaco_types::{DeploymentStatus, NodeState, ReplicaState, Role};
 
 use crate::v1;
 
-/// A value on the wire that this version does not know, or that is missing.
+/// A wire value that is missing, or unknown to this version.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{what} {value} is not known to this version")]
 pub struct Unknown {
-    /// What kind of value.
+    /// The kind of value.
     pub what: &'static str,
     /// The number on the wire.
     pub value: i32,
@@ -81,7 +81,7 @@ pub fn remark_to_wire(severity: v1::remark::Severity, error: jaco_types::UserErr
     }
 }
 
-/// The word of a remark's severity: `note` or `warning`.
+/// Returns a remark's severity: `note` or `warning`.
 pub fn remark_from_wire(remark: &v1::Remark) -> Result<&'static str, Unknown> {
     match remark.severity() {
         v1::remark::Severity::Note => Ok("note"),
@@ -91,13 +91,13 @@ pub fn remark_from_wire(remark: &v1::Remark) -> Result<&'static str, Unknown> {
 }
 
 impl v1::ComposeVolume {
-    /// The node that has it; empty in the answer of that node.
+    /// Returns the node that holds the volume; empty in that node's own response.
     pub fn host(&self) -> &str {
         self.copy.as_ref().map_or("", |copy| &copy.host)
     }
 }
 
-/// An anonymous volume goes by its use, as nobody knows its name.
+/// Describes an anonymous volume by its mount, because its name means nothing to users.
 impl std::fmt::Display for v1::ComposeVolume {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         if self.key.is_empty() {

@@ -1,4 +1,4 @@
-//! Carries typed errors in the details of the gRPC status, in the same way for every call.
+//! Encodes typed errors in the gRPC status details, in the same way for every RPC.
 
 use std::collections::BTreeMap;
 
@@ -8,13 +8,13 @@ use tonic::{Code, Status};
 
 use crate::v1::ErrorDetail;
 
-/// Maximum number of bytes that are sent of a message, and of all details together. A status travels in HTTP/2 headers, and both sides
-/// refuse a header list of more than 16 KiB: a longer error would arrive as a broken connection.
+/// Maximum sizes in bytes of the message, and of all details combined. A status is sent in HTTP/2 headers, and both
+/// sides reject a header list larger than 16 KiB, so a longer error would appear as a broken connection.
 const TEXT_BYTES: usize = 2048;
 const DETAILS_BYTES: usize = 4096;
 
-/// Packs an error into a status. JACO's own programs read the details; the status code is for other gRPC clients. Texts
-/// that are too long for a header are cut.
+/// Converts an error to a status. JACO's own binaries read the details; the status code is for other gRPC clients.
+/// Strings that are too long for a header are truncated.
 pub fn to_status(error: &UserError) -> Status {
     let mut left = DETAILS_BYTES;
     let mut details = BTreeMap::new();
@@ -31,10 +31,10 @@ pub fn to_status(error: &UserError) -> Status {
     Status::with_details(grpc_code(error.code), cut(&error.message, STATUS_BYTES), detail.encode_to_vec().into())
 }
 
-/// Maximum number of bytes of the message for other gRPC clients. Each byte may take three in the header.
+/// Maximum size in bytes of the message for other gRPC clients. Each byte may expand to three in the header.
 const STATUS_BYTES: usize = 512;
 
-/// Cuts a text to at most `bytes`. A text that was cut ends in `…`.
+/// Truncates `text` to at most `bytes`. Truncated text ends in `…`.
 fn cut(text: &str, bytes: usize) -> String {
     const MARK: &str = "…";
     if text.len() <= bytes {
@@ -48,8 +48,8 @@ fn cut(text: &str, bytes: usize) -> String {
     cut
 }
 
-/// Unpacks a status. If it contains no typed error, because the transport failed or the server is a foreign one, the
-/// nearest code is used.
+/// Converts a status to an error. If it contains no typed error, because the transport failed or the server is not
+/// JACO, the closest code is used.
 pub fn from_status(status: &Status) -> UserError {
     if let Ok(detail) = ErrorDetail::decode(status.details())
         && !detail.code.is_empty()
@@ -82,7 +82,7 @@ pub fn from_status(status: &Status) -> UserError {
     UserError::new(code, message).with("reason", format!("gRPC status {:?}", status.code()))
 }
 
-/// The gRPC code for an error. It follows from the exit code, so that a new error code needs no line here.
+/// Returns the gRPC code for an error. It is derived from the exit code, so that a new error code needs no entry here.
 fn grpc_code(code: ErrorCode) -> Code {
     match (code, code.exit_code()) {
         (ErrorCode::RequestTooLarge, _) => Code::ResourceExhausted,

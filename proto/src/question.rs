@@ -1,12 +1,13 @@
-//! Pairs the requests of `Internal` with their calls and answers, so that one function can send any of them.
+//! Maps each request type of the `Internal` service to its RPC and response type, so that one function can send any of
+//! them.
 
 use crate::v1;
 
 /// A request from one node to another.
 pub trait Question: prost::Message + Default + 'static {
-    /// The answer, or each message of it.
+    /// The response, or each message of a streaming response.
     type Answer: prost::Message + Default + 'static;
-    /// The path of the call.
+    /// The RPC path.
     const PATH: &'static str;
 }
 
@@ -64,7 +65,7 @@ questions! {
     Withdraw(WithdrawRequest) -> WithdrawResponse;
 }
 
-/// Reads an answer of another node.
+/// Decodes another node's response.
 pub fn decode_answer<Q: Question>(answer: bytes::Bytes) -> Result<Q::Answer, jaco_types::UserError> {
     prost::Message::decode(answer)
         .map_err(|error| jaco_types::UserError::internal(format!("the answer to {} cannot be read", Q::PATH), error))

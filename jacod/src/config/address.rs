@@ -1,4 +1,4 @@
-//! Chooses the address that a node binds and advertises, when its file does not name one.
+//! Selects the address that a node binds and advertises if its configuration file does not set one.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
@@ -8,25 +8,25 @@ use jaco_fs::{Durability, write_atomic};
 /// An IPv4 address of an interface.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Interface {
-    /// Name, such as `eth0`.
+    /// The interface name, such as `eth0`.
     pub(crate) name: String,
-    /// Address.
+    /// The IPv4 address.
     pub(crate) address: Ipv4Addr,
 }
 
-/// How good an address is; the smaller the better.
+/// The preference rank of an address; lower is better.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Rank {
     PrivateLan,
     Overlay,
 }
 
-/// What a data directory tells about the address that its node had.
+/// The node's previous address, according to its data directory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Earlier {
-    /// The machine is no node.
+    /// The host is not a node.
     Nothing,
-    /// It is the node of a version that took the lowest address at each start.
+    /// The node was created by a version that selected the lowest address at each start.
     Lowest,
     Address(Ipv4Addr),
 }
@@ -44,7 +44,8 @@ impl Earlier {
         }
     }
 
-    /// Notes the address for the next start, with the others that the machine has beside it. A [stopgap](is_stopgap) is not noted.
+    /// Saves the address for the next start, along with the host's other addresses. A [fallback address](is_stopgap) is
+    /// not saved.
     pub(crate) fn keep(data_dir: &Path, address: Ipv4Addr, interfaces: &[Interface]) -> std::io::Result<()> {
         let others = usable(interfaces).map(|other| other.address).filter(|other| *other != address);
         let all = Vec::from_iter([address].into_iter().chain(others));
@@ -57,7 +58,7 @@ impl Earlier {
     }
 }
 
-/// The node's address, and then the others that its machine had.
+/// Returns the saved addresses: the node's own, followed by the others that its host had.
 fn noted(data_dir: &Path) -> Vec<Ipv4Addr> {
     std::fs::read_to_string(address_file(data_dir))
         .unwrap_or_default()
@@ -66,7 +67,8 @@ fn noted(data_dir: &Path) -> Vec<Ipv4Addr> {
         .collect()
 }
 
-/// Whether an address is no successor of the node's own, but only what is left while that is away, as during a late lease.
+/// Whether an address is only a fallback while the node's own is missing, such as during a late DHCP lease, and not its
+/// replacement.
 pub(crate) fn is_stopgap(data_dir: &Path, interface: &Interface) -> bool {
     let noted = noted(data_dir);
     let Some((own, beside)) = noted.split_first() else { return false };
@@ -79,12 +81,12 @@ fn is_host_bridge(name: &str) -> bool {
     ["lxdbr", "lxcbr", "incusbr", "podman"].iter().any(|prefix| name.starts_with(prefix))
 }
 
-/// The addresses that the node could bind and advertise, the best one first; never loopback, link-local, public, nor an interface of
-/// containers, virtual machines or our own.
+/// Returns the addresses that the node could bind and advertise, best first. Loopback, link-local and public addresses
+/// are excluded, as are container, VM and JACO interfaces.
 ///
-/// A private LAN (RFC 1918) comes before an overlay. An interface without a public address comes before one with: a private address
-/// beside a public one is often the provider's, and other servers do not reach it. Of one interface the first address is its own, and
-/// later ones may float.
+/// A private LAN (RFC 1918) is preferred over an overlay network. An interface without a public address is preferred
+/// over one that has one: a private address next to a public one often belongs to the provider, and other servers
+/// cannot reach it. Within an interface, the first address is the primary one, and later ones may be floating IPs.
 pub(crate) fn candidates(interfaces: &[Interface]) -> Vec<&Interface> {
     let is_uplink = |name: &str| interfaces.iter().any(|other| other.name == name && is_public(other.address));
     let mut found: Vec<_> = usable(interfaces).collect();
@@ -98,7 +100,8 @@ fn usable(interfaces: &[Interface]) -> impl Iterator<Item = &Interface> {
     interfaces.iter().filter(|interface| !is_virtual(&interface.name) && rank(interface).is_some())
 }
 
-/// The address to bind and advertise: the one that the node had, while the machine has it. `None` when no interface qualifies.
+/// Returns the address to bind and advertise: the node's previous address, as long as the host has it. Returns `None`
+/// if no interface qualifies.
 pub(crate) fn choose_address(interfaces: &[Interface], earlier: Earlier) -> Option<Ipv4Addr> {
     let kept = match earlier {
         Earlier::Nothing => None,
@@ -118,13 +121,14 @@ pub(super) struct Addresses {
 }
 
 impl Addresses {
-    /// Whether the file leaves the choice of the host to the node.
+    /// Whether the file leaves the host part of both addresses unspecified.
     pub(super) fn name_no_host(self) -> bool {
         self.listen.ip().is_unspecified() && self.cluster.ip().is_unspecified()
     }
 }
 
-/// Replaces an unspecified host by the address that was found. The node also reports these two addresses to the other nodes.
+/// Replaces an unspecified host with the selected address. The node also advertises these two addresses to the other
+/// nodes.
 pub(super) fn resolve(
     Addresses { listen, cluster }: Addresses,
     interfaces: &[Interface],
@@ -142,7 +146,8 @@ pub(super) fn resolve(
     Ok(Addresses { listen: fill(listen), cluster: fill(cluster) })
 }
 
-/// The advice for a machine without a private address. If there is a public one, it has the lines that use it.
+/// Returns the error for a host without a private address. If it has a public address, the error includes the lines
+/// that select it.
 fn no_private_address(interfaces: &[Interface], listen: u16, cluster: u16) -> String {
     let Some(Interface { name, address }) = public_address(interfaces) else {
         return "no private address found on this machine to bind and advertise; \
@@ -163,13 +168,13 @@ fn is_public(address: Ipv4Addr) -> bool {
         || is_shared(address))
 }
 
-/// A public address of the machine. It is never chosen without the operator, as that could open the cluster's ports to
-/// the internet by accident.
+/// Returns one of the host's public addresses. It is never selected automatically, because that could accidentally
+/// expose the cluster's ports to the internet.
 fn public_address(interfaces: &[Interface]) -> Option<&Interface> {
     public_interfaces(interfaces).min_by(|left, right| (&left.name, left.address).cmp(&(&right.name, right.address)))
 }
 
-/// The interfaces whose addresses are part of the internet.
+/// Returns the interfaces that have a public address.
 pub(crate) fn public_interfaces(interfaces: &[Interface]) -> impl Iterator<Item = &Interface> {
     interfaces.iter().filter(|interface| !is_virtual(&interface.name) && is_public(interface.address))
 }
@@ -179,7 +184,7 @@ fn is_shared(address: Ipv4Addr) -> bool {
     address.octets()[0] == 100 && (64..128).contains(&address.octets()[1])
 }
 
-/// Judged by name and not by the kind of link: a server's real uplink may be a bridge or a veth in a lab.
+/// Decides by name and not by link type, because in a lab a server's real uplink may be a bridge or a veth.
 fn is_virtual(name: &str) -> bool {
     ["veth", "br-", "docker", "virbr", "cni", "jaco"].iter().any(|prefix| name.starts_with(prefix))
 }
@@ -198,7 +203,7 @@ fn rank(interface: &Interface) -> Option<Rank> {
     }
 }
 
-/// The machine's interfaces that are up and have an IPv4 address.
+/// Returns the host's interfaces that are up and have an IPv4 address.
 pub(crate) fn interfaces() -> std::io::Result<Vec<Interface>> {
     let list = nix::ifaddrs::getifaddrs().map_err(std::io::Error::from)?;
     Ok(list

@@ -1,14 +1,15 @@
-//! Checks `allowed_binds`, the paths that every deployment may mount from this node.
+//! Validates `allowed_binds`, the host paths that any deployment may mount on this node.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use jaco_types::{MAX_ALLOWED_BINDS, node_path};
 
-/// Folders besides the configured ones. A container that can write there can become root on the node.
+/// Protected directories, in addition to the configured ones. A container that can write to them can become root on the
+/// node.
 const KEPT: [&str; 5] = ["/dev", "/etc/jaco", "/proc", "/sys", "/var/lib/docker"];
 
-/// The paths, each in its one spelling. `kept` are the paths that only the daemon and the engine may use.
+/// Returns the normalized paths. `kept` are the paths that only the daemon and Docker may use.
 pub(super) fn check(paths: &[String], kept: &[&PathBuf]) -> Result<BTreeSet<String>, String> {
     if paths.len() > MAX_ALLOWED_BINDS {
         return Err(format!("{} paths are more than the {MAX_ALLOWED_BINDS} there may be", paths.len()));
@@ -21,7 +22,7 @@ pub(super) fn check(paths: &[String], kept: &[&PathBuf]) -> Result<BTreeSet<Stri
         if let Some(kept) = kept.iter().find(|kept| overlaps(&plain, kept)) {
             return Err(format!("{path} holds or lies in {kept}: every deployment would be root on this node"));
         }
-        // A container that can write to the outer path could replace the inner one by a link to any file.
+        // A container that can write to the outer path could replace the inner one with a symlink to any file.
         if let Some(overlapping) = allowed.iter().find(|overlapping| overlaps(&plain, overlapping)) {
             return Err(format!("{path} and {overlapping} lie in each other; name the outer one only"));
         }

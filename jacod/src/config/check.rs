@@ -1,7 +1,7 @@
-//! Applies the rules that make a [`Config`] of the keys of `jacod.yaml`.
+//! Validates the keys of `jacod.yaml` and builds a [`Config`] from them.
 //!
-//! Every rule runs, also after another has failed, so that the operator learns of all problems at once. A value is `None`, or an empty
-//! stand-in, if its rule has noted a problem.
+//! Every check runs even if another has failed, so that the operator sees all errors at once. A value whose check
+//! failed is `None` or an empty placeholder.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
@@ -19,7 +19,7 @@ use super::values::{
 };
 use super::{Config, Surroundings, binds};
 
-/// The configuration, or every problem of the file.
+/// Returns the configuration, or every error in the file.
 pub(super) fn check(file: File, surroundings: &Surroundings) -> Result<Config, Vec<String>> {
     let mut problems = Problems::default();
     match file.into_config(surroundings, &mut problems) {
@@ -28,7 +28,7 @@ pub(super) fn check(file: File, surroundings: &Surroundings) -> Result<Config, V
     }
 }
 
-/// Collects problems, each with its key, so that all are reported at once.
+/// Collects errors, each with its key, so that all are reported at once.
 #[derive(Default)]
 struct Problems(Vec<String>);
 
@@ -42,7 +42,7 @@ impl Problems {
     }
 }
 
-/// The sockets of the daemon.
+/// The daemon's listen addresses and ports.
 struct Listeners {
     /// As in the file, where the host may be unspecified.
     node: Option<Addresses>,
@@ -53,13 +53,13 @@ struct Listeners {
     dns_port: Option<u16>,
 }
 
-/// The address ranges of the cluster.
+/// The cluster's address ranges.
 struct Networks {
     pool: Option<Ipv4Net>,
     mesh: Option<Ipv4Net>,
 }
 
-/// The limits of time and space.
+/// The intervals, timeouts and quotas.
 struct Limits {
     node_status_interval: Option<Duration>,
     node_down_after: Option<Duration>,

@@ -1,7 +1,7 @@
-//! Puts the values that the cluster fixed in the place of those in a node's file.
+//! Overrides the values in a node's configuration file with the cluster-wide settings.
 //!
-//! The daemon keeps a copy of the cluster's record beside the node's certificate. So `jacod config` can show the values
-//! in force without the store, which only one process may open.
+//! The daemon keeps a copy of the cluster record next to the node certificate. This lets `jacod config` show the
+//! effective values without opening the store, which only one process may do.
 
 use std::fs;
 use std::io;
@@ -14,12 +14,12 @@ use serde_json::Value;
 
 use super::Config;
 
-/// The copy, below the data directory. It is moved and deleted together with the node's certificate.
+/// The path of the copy, relative to the data directory. It is moved and deleted together with the node certificate.
 const COPY: &str = "node/cluster.json";
-/// The record of the node's join.
+/// The node's join record.
 const JOIN: &str = "node/join.json";
 
-/// The name of this node in its cluster, and the cluster's record.
+/// This node's name in its cluster, and the cluster record.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct ClusterSettings {
     hostname: Hostname,
@@ -28,18 +28,18 @@ pub(crate) struct ClusterSettings {
 }
 
 impl ClusterSettings {
-    /// Reads the files that the daemon has kept; `None` for a node that belongs to no cluster, or has not been started
-    /// since it joined.
+    /// Reads the files that the daemon has saved. Returns `None` if the node is not part of a cluster, or has not been
+    /// started since it joined.
     ///
     /// # Errors
-    /// Files that this user may not read, or that are damaged.
+    /// Fails if the files are corrupt, or if this user may not read them.
     pub(crate) fn read(data_dir: &Path) -> io::Result<Option<ClusterSettings>> {
         let (Some(join), Some(cluster)) = (read(&data_dir.join(JOIN))?, read(&data_dir.join(COPY))?) else {
             return Ok(None);
         };
         let acme = serde_json::from_value(cluster["acme"].clone())?;
         let cluster: ClusterMeta = serde_json::from_value(cluster)?;
-        // A crash may leave the copy of a cluster that the node has left.
+        // A crash may leave behind the copy from a cluster that the node has left.
         if join["cluster_id"].as_str() != Some(&cluster.cluster_id) {
             return Ok(None);
         }
@@ -52,7 +52,7 @@ fn read(path: &Path) -> io::Result<Option<Value>> {
     Ok(if_present(fs::read(path))?.map(|bytes| serde_json::from_slice(&bytes)).transpose()?)
 }
 
-/// Keeps the cluster's record for [`ClusterSettings::read`].
+/// Saves the cluster record for [`ClusterSettings::read`].
 pub(crate) fn keep(data_dir: &Path, cluster: &ClusterMeta, acme: Option<&AcmeSettings>) -> io::Result<()> {
     let mut copy = serde_json::to_value(cluster)?;
     copy["acme"] = serde_json::to_value(acme)?;
@@ -60,7 +60,7 @@ pub(crate) fn keep(data_dir: &Path, cluster: &ClusterMeta, acme: Option<&AcmeSet
 }
 
 impl Config {
-    /// Keeps the copy current until the store stops, and logs where the file disagrees with the cluster.
+    /// Keeps the copy up to date until the store stops, and logs mismatches between the file and the cluster.
     pub(crate) async fn follow_cluster(&self, store: &dyn Store) {
         let mut watcher = store.watch(WatchFrom::Now);
         let mut seen = None;
@@ -90,7 +90,8 @@ impl Config {
         different.map(|((key, file), shared)| format!("{key}: the file says {file}, the cluster {shared}")).collect()
     }
 
-    /// Keys whose value in the file differs from the cluster's record, each with both values. The cluster's value is in force.
+    /// Returns the keys whose value in the file differs from the cluster record, each with both values. The cluster's
+    /// value applies.
     pub(crate) fn disagreements(&self, cluster: &ClusterMeta) -> Vec<String> {
         let mut found = Vec::new();
         let mut compare = |key: &str, file: String, record: String| {
@@ -105,7 +106,7 @@ impl Config {
         found
     }
 
-    /// The configuration with the values that the cluster fixed.
+    /// Returns the configuration with the cluster-wide settings applied.
     #[must_use]
     pub(crate) fn in_cluster(&self, cluster: &ClusterMeta) -> Config {
         Config {
@@ -116,7 +117,7 @@ impl Config {
         }
     }
 
-    /// The configuration in force on a node of this cluster, as a file. Comments name the values that differ from the
+    /// Serializes the effective configuration of a node in this cluster. Comments list the values that differ from the
     /// node's own file.
     pub(crate) fn to_yaml_in_force(&self, membership: &ClusterSettings) -> String {
         let ClusterSettings { hostname, cluster, acme } = membership;

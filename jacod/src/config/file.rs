@@ -1,4 +1,4 @@
-//! Names the keys of `jacod.yaml` with their defaults, and reads them as text.
+//! Defines the keys of `jacod.yaml` and their defaults, and parses the file without validating the values.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::log_export::LogExport;
 
-/// The defaults of two keys, which a value of zero also means.
+/// The defaults of two keys for which zero also selects the default.
 pub(super) const NODE_STATUS_INTERVAL: Duration = Duration::from_secs(30);
 pub(super) const FORWARDER_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -119,7 +119,7 @@ impl Default for Dns {
     }
 }
 
-/// Reads the text; an empty one is all defaults.
+/// Parses the file. An empty file yields the defaults.
 pub(super) fn read(text: &str) -> Result<File, Vec<String>> {
     if jaco_defaults::sets_no_key(text) {
         return Ok(File::default());
@@ -127,7 +127,7 @@ pub(super) fn read(text: &str) -> Result<File, Vec<String>> {
     serde_saphyr::from_str(text).map_err(|error| vec![error.to_string()])
 }
 
-/// The path of the file, unless another one is given.
+/// Returns the default path of the configuration file.
 pub(crate) fn default_path() -> &'static Path {
     Path::new(jaco_defaults::CONFIG_FILE)
 }

@@ -1,4 +1,4 @@
-//! Reads the section `log_export` of `jacod.yaml`.
+//! Parses the `log_export` section of `jacod.yaml`.
 
 use std::path::PathBuf;
 
@@ -14,7 +14,8 @@ pub(super) struct LogExport {
 }
 
 impl LogExport {
-    /// The files are not read here: one that is missing must not keep the node from starting.
+    /// Validates the section. The files are not read here, because a missing file must not prevent the node from
+    /// starting.
     pub(super) fn check(&self) -> Result<ExportSettings, String> {
         for (key, path) in [("headers_file", &self.headers_file), ("ca_file", &self.ca_file)] {
             if path.as_ref().is_some_and(|path| !path.is_absolute()) {

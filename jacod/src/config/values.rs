@@ -1,4 +1,4 @@
-//! Reads single values of `jacod.yaml`. Pure.
+//! Parses individual values in `jacod.yaml`. Pure.
 
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
@@ -52,7 +52,7 @@ pub(super) fn pool(text: &str) -> Result<Ipv4Net, String> {
     if (8..=20).contains(&pool.prefix_len()) { Ok(pool) } else { Err(format!("{text} must be between /8 and /20")) }
 }
 
-/// Checks the generic resources of this node.
+/// Validates this node's generic resources.
 pub(super) fn check_resources(resources: &jaco_types::Amounts) -> Result<(), String> {
     let is_valid =
         resources.len() <= Node::MAX_GENERIC_RESOURCES && resources.keys().all(|name| Node::is_resource_name(name));
@@ -63,7 +63,7 @@ pub(super) fn check_resources(resources: &jaco_types::Amounts) -> Result<(), Str
     Ok(())
 }
 
-/// A size in whole MiB, as nothing finer is of use: `256MiB`, `2GiB`.
+/// Parses a size such as `256MiB` or `2GiB`. Only whole MiB are allowed, because finer values are of no use.
 pub(super) fn quota(text: &str, most_gibibytes: u64) -> Result<u64, String> {
     let number = |digits: &str| digits.trim_end().parse::<u64>().ok();
     let mebibytes = match (text.strip_suffix("MiB"), text.strip_suffix("GiB")) {
@@ -104,7 +104,8 @@ pub(super) fn duration_or_default(
     }
 }
 
-/// The firewall closes the resolver's port to the outside, and port 53 is for the host and for deployments.
+/// Rejects port 53: the firewall blocks the resolver's port from outside, and port 53 must stay available to the host
+/// and to deployments.
 pub(super) fn not_53(port: u16) -> Result<u16, String> {
     if port == 53 { Err("containers ask at port 53 anyway; the daemon needs another one".to_owned()) } else { Ok(port) }
 }
@@ -124,7 +125,7 @@ pub(super) fn access_log(text: &str, with_query: bool) -> Result<Option<AccessLo
     }
 }
 
-/// The address of one machine, without a port.
+/// Parses the IP address of a single host, without a port.
 pub(super) fn host_address(text: &str) -> Result<std::net::IpAddr, String> {
     let address =
         text.parse().ok().filter(|address: &std::net::IpAddr| !address.is_unspecified() && !address.is_multicast());

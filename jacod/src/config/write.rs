@@ -1,10 +1,10 @@
-//! Writes a [`Config`] back as the text of a `jacod.yaml`.
+//! Serializes a [`Config`] as the contents of a `jacod.yaml`.
 
 use super::Config;
 use super::file::{Dns, File};
 use super::log_export::LogExport;
 
-/// Writes a configuration as a file that means the same.
+/// Serializes a configuration as an equivalent file.
 pub(super) fn to_yaml(config: &Config) -> String {
     let file = File {
         data_dir: config.data_dir.clone(),
@@ -53,6 +53,6 @@ pub(super) fn to_yaml(config: &Config) -> String {
         resources: config.resources.clone(),
         default_monitor: humantime::format_duration(config.default_monitor).to_string(),
     };
-    // A struct of plain values always serialises; an empty text would only mean "all defaults".
+    // A struct of plain values always serializes; an empty string would only mean "all defaults".
     serde_saphyr::to_string(&file).unwrap_or_default()
 }

@@ -1,4 +1,4 @@
-//! Converts the messages of the call `Exec` for [`jaco_runtime::interactive`], and its events back.
+//! Translates between the messages of the `Exec` call and the inputs and events of [`jaco_runtime::interactive`].
 
 use std::future::ready;
 use std::sync::Arc;
@@ -12,7 +12,8 @@ use jaco_runtime::interactive::{Action, Event, Events, Input, Inputs, start_acti
 use jaco_runtime::{ExecCommand, Runtime, TerminalSize};
 use jaco_types::UserError;
 
-/// A command that does not start is an error of the call. The failure of an action is its last answer.
+/// Starts a session. A command that cannot start fails the call, whereas a failed action is reported as the last
+/// response.
 pub(super) async fn start(
     runtime: &Arc<Runtime>,
     exec: PermittedExec,

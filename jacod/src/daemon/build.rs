@@ -1,4 +1,4 @@
-//! Builds the parts of one cycle in stages, each of which uses only those before it.
+//! Builds the components of one cycle in stages, each of which depends only on earlier stages.
 
 mod api;
 mod base;
@@ -15,7 +15,7 @@ use super::process::Process;
 use crate::metrics::CommitLatency;
 use crate::trust::Trust;
 
-/// Starts the ingress, opens the store, and connects all other parts.
+/// Starts the ingress, opens the store, and wires up all other components.
 pub(super) async fn build(process: &mut Process) -> anyhow::Result<Cycle> {
     let config = process.config.clone();
     let node_id = jaco_identity::load_or_create_node_id(&config.data_dir, rand::random())?;
@@ -27,7 +27,7 @@ pub(super) async fn build(process: &mut Process) -> anyhow::Result<Cycle> {
     let base = base::open(config, node_id, membership.as_ref(), &commits).await?;
     let node = node::build(base, entrance, membership.as_ref(), &process.dns)?;
 
-    // The lookout reports the failures of sandboxes, and the alerts read the lookout. So it is built between the two.
+    // The problem detector reports sandbox failures, and the alerts read from it, so it is built between the two.
     let sandboxes = membership.as_ref().map(|membership| cluster::sandboxes(&node, membership)).transpose()?;
     let monitoring = monitoring::build(&node, sandboxes.clone(), commits);
     let cluster = match membership.zip(sandboxes) {

@@ -1,4 +1,4 @@
-//! Runs the parts of one cycle until there is a reason to end it, and stops them.
+//! Runs the components of one cycle until it ends, and then stops them.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -13,39 +13,39 @@ use super::tasks;
 use crate::stop_order::STOP_ORDER;
 use crate::{own_address, self_check, shutdown, sockets};
 
-/// How long the API waits at the start for the node to apply everything that it acknowledged before.
+/// How long the API waits at startup for the node to apply everything that it acknowledged earlier.
 const CATCH_UP: Duration = Duration::from_secs(5);
 
-/// Time for tasks to stop, and for requests in flight in the ingress to end.
+/// The timeouts for tasks to stop, and for the ingress to finish its in-flight requests.
 const STOP_DEADLINE: Duration = Duration::from_secs(8);
 const INGRESS_STOP_DEADLINE: Duration = Duration::from_secs(5);
 
 /// Why a cycle ended.
 pub(super) enum End {
-    /// A signal.
+    /// The daemon received a stop signal.
     Stop,
-    /// The node was initialised, or has joined a cluster.
+    /// The node was initialized or joined a cluster.
     Rebuild,
-    /// The node has run, and then turned out to be put back or a copy.
+    /// The node was running, and then turned out to be a clone or restored from a snapshot.
     Disowned {
-        /// UUID of the cluster.
+        /// The cluster's UUID.
         cluster_id: String,
     },
     /// The node was removed from its cluster.
     Removed {
-        /// UUID of the cluster.
+        /// The cluster's UUID.
         cluster_id: String,
     },
 }
 
-/// One run of all parts of the daemon.
+/// One run of all daemon components.
 pub(super) struct Cycle {
     pub(super) parts: Parts,
     pub(super) api: Api,
 }
 
 impl Cycle {
-    /// Starts the tasks, and waits for the reason to stop.
+    /// Starts the tasks, and waits until the cycle ends.
     pub(super) async fn run(&self, signals: &mut StopSignals) -> anyhow::Result<End> {
         tasks::basic::start(&self.parts, &self.api);
         let opened = async {
@@ -53,7 +53,7 @@ impl Cycle {
             std::future::pending::<()>().await;
         };
         tokio::select! {
-            // The work starts before the API opens, if it may.
+            // If the startup check allows it, the workload tasks start before the API opens.
             biased;
             outcome = self.wait(signals) => outcome,
             end = self.work() => Ok(end),
@@ -61,7 +61,7 @@ impl Cycle {
         }
     }
 
-    /// Starts the node's work once the check of its disk allows that. Completes when a later outcome forbids it.
+    /// Starts the workload tasks once the startup check allows it. Completes if a later check result forbids them.
     async fn work(&self) -> End {
         let Some(cluster) = &self.parts.cluster else {
             tasks::work::start(&self.parts);
@@ -77,9 +77,9 @@ impl Cycle {
         End::Disowned { cluster_id }
     }
 
-    /// Opens the API, once this node has applied everything that it acknowledged before it started. So no answer is
-    /// older than one given before a restart. A node that finds no majority opens the API all the same, with a warning.
-    /// The daemon counts as ready when the API answers.
+    /// Opens the API once this node has applied everything that it acknowledged before it started, so that no response
+    /// is older than one given before a restart. Without a quorum, the API opens anyway, with a warning. The daemon is
+    /// ready once the API responds.
     async fn open(&self) {
         let Base { config, replicated_store, .. } = &self.parts.base;
         let caught_up = async {
@@ -104,7 +104,7 @@ impl Cycle {
         );
     }
 
-    /// Completes with the cluster's id when the leader has reported that this node was removed.
+    /// Completes with the cluster ID when the leader reports that this node was removed.
     async fn removed(&self) -> String {
         match &self.parts.cluster {
             Some(cluster) => {
@@ -115,7 +115,7 @@ impl Cycle {
         }
     }
 
-    /// Waits for the end of the cycle: a signal, a change of the node's cluster, or the failure of a part that the node needs.
+    /// Waits for the cycle to end: on a signal, a membership change, or the failure of an essential component.
     async fn wait(&self, signals: &mut StopSignals) -> anyhow::Result<End> {
         let Base { config, supervisor, rebuild, .. } = &self.parts.base;
         tokio::select! {
@@ -132,14 +132,15 @@ impl Cycle {
         Ok(End::Stop)
     }
 
-    /// Stops all parts in order. Containers keep running, and the service manager keeps the sockets of the ingress open.
+    /// Stops all components in order. Containers keep running, and systemd keeps the ingress sockets open.
     pub(super) async fn stop(self, is_last: bool) {
         let Base { replicated_store, supervisor, .. } = &self.parts.base;
         if is_last {
             sockets::notify(&[NotifyState::Stopping]);
         }
         self.parts.monitoring.ready.store(false, Ordering::Release);
-        // Leadership is handed over first: this node learns of the new leader by its requests, and their port closes below.
+        // Transfer leadership first: this node learns about the new leader from its requests, and the node port closes
+        // below.
         replicated_store.hand_over().await;
         let report = supervisor.stop(&STOP_ORDER.concat(), STOP_DEADLINE).await;
         if !report.aborted.is_empty() {
@@ -147,7 +148,7 @@ impl Cycle {
         }
         self.parts.entrance.ingress.stop(INGRESS_STOP_DEADLINE).await;
         replicated_store.shutdown().await;
-        // This comes last: containers need the names and a userspace mesh until the next process has them.
+        // This comes last, because containers need DNS and the userspace mesh until the next process takes over.
         self.parts.workload.discovery.close();
         tracing::info!(
             tasks = report.joined.len(),

@@ -1,4 +1,4 @@
-//! Holds the parts of one cycle, in groups by subject. Each group is one stage of the build.
+//! Holds the components of one cycle, grouped by subject. Each group is one build stage.
 
 use std::net::TcpListener;
 use std::os::unix::net::UnixListener;
@@ -36,7 +36,7 @@ use crate::stored_logs::OwnLogs;
 use crate::trust::Trust;
 use crate::{dashboard_site, failed_requests};
 
-/// All parts behind the API. Only the ingress and the store run without a task of the supervisor.
+/// All components behind the API. Only the ingress and the store run without a supervised task.
 pub(super) struct Parts {
     pub(super) base: Base,
     pub(super) control_plane: ControlPlane,
@@ -44,80 +44,80 @@ pub(super) struct Parts {
     pub(super) data: Data,
     pub(super) entrance: Entrance,
     pub(super) monitoring: Monitoring,
-    /// Absent until the node belongs to a cluster.
+    /// `None` until the node is part of a cluster.
     pub(super) cluster: Option<ClusterParts>,
     pub(super) control_socket: UnixListener,
     pub(super) listeners: Listeners,
 }
 
-/// What nearly every other part needs.
+/// The dependencies of nearly every other component.
 pub(super) struct Base {
     pub(super) config: Config,
     pub(super) node: NodeId,
     pub(super) clock: Arc<dyn Clock>,
     pub(super) replicated_store: ReplicatedStore,
-    /// The same store, for the parts that know nothing of consensus.
+    /// The same store, for components that are unaware of consensus.
     pub(super) store: Arc<dyn Store>,
     pub(super) others: OtherDaemons,
     pub(super) proxies: jaco_http_client::Proxies,
     /// Owns all tasks of the cycle.
     pub(super) supervisor: Supervisor,
-    /// Cancelled when the node was initialised, or has joined a cluster.
+    /// Canceled when the node is initialized or joins a cluster.
     pub(super) rebuild: CancellationToken,
-    /// Cancelled when the leader has reported that this node was removed, or an operator has reset this copy of it.
+    /// Canceled when the leader reports that this node was removed, or when an operator resets this clone.
     pub(super) removed: CancellationToken,
 }
 
-/// The ingress, and the ways on which it hands requests to the daemon.
+/// The ingress, and the channels through which it passes requests to the daemon.
 pub(super) struct Entrance {
     pub(super) ingress: Arc<Ingress>,
     pub(super) failed_requests: failed_requests::Queue,
     pub(super) dashboard_requests: dashboard_site::Queue,
-    /// Takes the requests for sandboxes.
+    /// Accepts the requests for sandboxes.
     pub(super) gateway: Arc<TcpListener>,
 }
 
-/// What the node keeps in its data directory beside the store.
+/// What the node stores in its data directory, other than the cluster state.
 pub(super) struct Data {
     pub(super) blobs: Arc<Blobs>,
     pub(super) builder: Arc<Builder>,
     pub(super) images: Arc<Images>,
     pub(super) logs: Logs,
-    /// The same logs, as the runtime and the sandboxes use them.
+    /// The same logs, as used by the runtime and the sandboxes.
     pub(super) own_logs: Arc<OwnLogs>,
     pub(super) history: Arc<History>,
 }
 
-/// The containers of this node, with their networks and volumes.
+/// This node's containers, with their networks and volumes.
 pub(super) struct Workload {
     pub(super) runtime: Arc<Runtime>,
     pub(super) discovery: Arc<Discovery>,
     pub(super) volumes: Volumes,
-    /// This node's right to run exclusive replicas.
+    /// This node's lease for running exclusive replicas.
     pub(super) lease: LeaseHandle,
 }
 
-/// What changes deployments, and places their replicas.
+/// The components that change deployments and schedule their replicas.
 pub(super) struct ControlPlane {
     pub(super) deployments: Deployments,
     pub(super) scheduling: Scheduling,
-    /// Sessions of all nodes, while this one leads.
+    /// The sessions of all nodes, while this node is the leader.
     pub(super) sessions: SessionTable,
 }
 
-/// What shows how the node and the cluster are doing.
+/// The components that report the health of the node and the cluster.
 pub(super) struct Monitoring {
-    /// The last sample of this node's disks and routes, for the lookout.
+    /// The latest sample of this node's disks and routes, for the problem detector.
     pub(super) vitals: watch::Sender<v1::Vitals>,
     pub(super) lookout: Arc<Lookout>,
     pub(super) metrics: Arc<Metrics>,
     pub(super) applies: ApplyDuration,
     pub(super) revocations: Revocations,
-    /// Set while the API answers.
+    /// Set while the API is serving.
     pub(super) ready: Arc<AtomicBool>,
 }
 
-/// The parts that only a node of a cluster has.
+/// The components that only a cluster member has.
 pub(super) struct ClusterParts {
     pub(super) trust: Trust,
     /// Connects to other nodes.

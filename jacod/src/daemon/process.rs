@@ -1,4 +1,5 @@
-//! Takes what the process keeps over all of its cycles: the lock of the data directory, the sockets, the signals and the watchdog.
+//! Acquires the resources that the process holds across all cycles: the data directory lock, the sockets, the signal
+//! handlers and the watchdog.
 
 use std::sync::Arc;
 
@@ -15,35 +16,35 @@ use crate::sockets::{Inherited, KeptDns, KeptPorts};
 use crate::watchdog::Watchdog;
 use crate::{data_dir, ipv6};
 
-/// State that outlives a cycle of the daemon.
+/// State that outlives a daemon cycle.
 pub(super) struct Process {
     pub(super) config: Config,
     pub(super) logging: Arc<Logging>,
     pub(super) inherited: Inherited,
-    /// Published ports, over all cycles.
+    /// The sockets of published ports, retained across cycles.
     pub(super) ports: Arc<KeptPorts>,
     pub(super) dns: Arc<KeptDns>,
     pub(super) control: std::os::unix::net::UnixListener,
     pub(super) listeners: Listeners,
-    /// The HTTP listeners of the ingress, once it has run. They stay open between two cycles, so that no request is refused.
+    /// The ingress's HTTP listeners, once it has run. They stay open between cycles, so that no connection is refused.
     pub(super) http: Vec<std::net::TcpListener>,
     pub(super) https: Vec<std::net::TcpListener>,
-    /// Kept over all cycles, because a signal between two of them must not be lost.
+    /// Retained across cycles, because a signal that arrives between two cycles must not be lost.
     pub(super) signals: StopSignals,
     pub(super) watchdog: Watchdog,
     _lock: DataDirLock,
 }
 
-/// The signals that end the daemon.
+/// The signals that stop the daemon.
 pub(super) struct StopSignals {
     pub(super) terminate: Signal,
     pub(super) interrupt: Signal,
 }
 
 impl Process {
-    /// Finishes what an earlier process has left half done, and takes over or binds the sockets.
+    /// Completes any operation that an earlier process left unfinished, and inherits or binds the sockets.
     pub(super) fn start(config: Config, logging: Logging) -> anyhow::Result<Process> {
-        // The lock comes first: a second daemon must not touch the sockets of the running one.
+        // Lock first: a second daemon must not touch the sockets of the running one.
         let lock = data_dir::lock(&config.data_dir)?;
         jaco_controlplane::Staging::finish(&lock)
             .context("a restore or recovery that was decided cannot be finished")?;

@@ -1,10 +1,11 @@
-//! Starts the daemon's tasks, in three stages. Each task has a function, which also decides what the end of the task means.
+//! Starts the daemon's tasks in three stages. Each task has its own function, which also decides what happens when the
+//! task exits.
 
 pub(super) mod api;
 pub(super) mod basic;
 pub(super) mod work;
 
-/// Duplicates a listener for one run of a task. Connections wait in the queue of the kept one between two runs.
+/// Duplicates a listener for one run of a task. Between runs, connections wait in the original listener's queue.
 fn duplicate<S, T>(
     kept: &std::io::Result<S>,
     clone: impl FnOnce(&S) -> std::io::Result<S>,
@@ -15,7 +16,7 @@ fn duplicate<S, T>(
         .and_then(|listener| clone(listener).and_then(register).map_err(|error| error.to_string()))
 }
 
-/// [`duplicate`] for a port.
+/// Calls [`duplicate`] for a TCP listener.
 fn duplicate_tcp(kept: &std::io::Result<std::net::TcpListener>) -> Result<tokio::net::TcpListener, String> {
     duplicate(kept, std::net::TcpListener::try_clone, tokio::net::TcpListener::from_std)
 }

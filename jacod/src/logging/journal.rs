@@ -1,6 +1,6 @@
-//! Writes the log to the journal in its own protocol.
+//! Writes the log to the systemd journal, using its native protocol.
 //!
-//! Each field of a line becomes a field of the journal, to filter by, and is also in the text, to read.
+//! Each event field becomes a journal field, for filtering, and is also included in the message text, for reading.
 
 use std::fmt::{self, Write};
 use std::io;
@@ -11,14 +11,14 @@ use tracing::{Event, Level, Metadata, Subscriber};
 use tracing_subscriber::Layer;
 use tracing_subscriber::layer::Context;
 
-/// The socket on which the journal takes entries.
+/// The journal's socket.
 const SOCKET: &str = "/run/systemd/journal/socket";
 
-/// Maximum number of bytes of the text, and of each field. An entry has to fit into one datagram of some 200 KiB.
+/// Maximum sizes of the message text and of each field. An entry must fit into one datagram of about 200 KiB.
 const LONGEST_TEXT: usize = 32 * 1024;
 const LONGEST_FIELD: usize = 4 * 1024;
 
-/// Fields with the reason of a message. They come first after it.
+/// The fields that hold the reason for a message. They directly follow it in the text.
 const REASONS: [&str; 2] = ["error", "reason"];
 
 /// Sends each event as one entry.
@@ -28,10 +28,10 @@ pub(super) struct Journal {
 }
 
 impl Journal {
-    /// Fails when there is no journal.
+    /// Fails if there is no journal.
     pub(super) fn open() -> io::Result<Journal> {
         let journal = Journal { socket: UnixDatagram::unbound()? };
-        // The journal ignores an empty entry, so this only shows whether there is a journal.
+        // The journal ignores an empty entry, so this only tests whether the journal exists.
         journal.socket.send_to(&[], SOCKET)?;
         Ok(journal)
     }
@@ -41,12 +41,12 @@ impl<S: Subscriber> Layer<S> for Journal {
     fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
         let mut fields = Fields::default();
         event.record(&mut fields);
-        // A failure cannot be reported, because the log is the place for that.
+        // A failure cannot be reported, because it would have to be logged.
         let _ = self.socket.send_to(&entry(event.metadata(), &fields), SOCKET);
     }
 }
 
-/// The message of an event, and its other fields in their order.
+/// An event's message, and its other fields in order.
 #[derive(Debug, Default)]
 struct Fields {
     message: String,
@@ -67,13 +67,13 @@ impl Fields {
     fn take(&mut self, field: &Field, value: String) {
         match field.name() {
             "message" => self.message = value,
-            // `tracing` adds these fields to messages of the `log` library, with their source.
+            // `tracing` adds these source location fields to messages from the `log` crate.
             name if name.starts_with("log.") => {}
             name => self.others.push((name, value)),
         }
     }
 
-    /// The whole line for people: `the engine does not answer: connection refused (attempt=3)`.
+    /// Returns the human-readable line: `Docker is not responding: connection refused (attempt=3)`.
     fn text(&self) -> String {
         let mut text = self.message.clone();
         let is_reason = |name: &str| REASONS.contains(&name);
@@ -84,7 +84,7 @@ impl Fields {
         let rest = self.others.iter().filter(|(name, _)| !is_reason(name));
         let rest: Vec<String> = rest.map(|(name, value)| format!("{name}={value}")).collect();
         if !rest.is_empty() {
-            // Writing into a string never fails.
+            // Writing to a string never fails.
             let _ = write!(text, " ({})", rest.join(", "));
         }
         text
@@ -112,7 +112,7 @@ fn entry(metadata: &Metadata<'_>, fields: &Fields) -> Vec<u8> {
     entry
 }
 
-/// Appends one field. A value of several lines has its length before it.
+/// Appends one field. A multi-line value is prefixed with its length.
 fn put(entry: &mut Vec<u8>, name: &str, value: &str) {
     entry.extend_from_slice(name.as_bytes());
     if value.contains('\n') {
@@ -129,8 +129,8 @@ fn cut(text: &str, longest: usize) -> &str {
     text.get(..text.floor_char_boundary(longest)).unwrap_or(text)
 }
 
-/// The journal's name for a field: capital letters, digits and underscores, with a letter first. `None` for a name
-/// without a letter, a long one, and those that [`entry`] writes itself.
+/// Returns the journal's name for a field: uppercase letters, digits and underscores, starting with a letter. Returns
+/// `None` for a name without a letter, a name that is too long, and the names that [`entry`] writes itself.
 fn field_name(name: &str) -> Option<String> {
     let capital = |c: char| if c.is_ascii_alphanumeric() { c.to_ascii_uppercase() } else { '_' };
     let name: String = name.trim_start_matches(|c: char| !c.is_ascii_alphabetic()).chars().map(capital).collect();
@@ -147,7 +147,7 @@ fn priority(level: Level) -> &'static str {
     }
 }
 
-/// The part of the daemon that an event comes from: `runtime` for `jaco_runtime::service`, a library by its own name.
+/// Returns the subsystem that an event comes from: `runtime` for `jaco_runtime::service`, or the name of a library.
 fn subsystem(target: &str) -> &str {
     match target.split("::").next().unwrap_or_default() {
         "jacod" => "daemon",
@@ -164,7 +164,7 @@ mod tests {
 
     use super::*;
 
-    /// Keeps the entries that would be sent.
+    /// Captures the entries that would be sent.
     struct Kept(Arc<Mutex<Vec<String>>>);
 
     impl<S: Subscriber> Layer<S> for Kept {
@@ -203,7 +203,7 @@ mod tests {
 
     #[test]
     fn subsystems_keep_their_released_names() {
-        // Like a log target, the name of a type begins with that of its library.
+        // Like a log target, a type name starts with the name of its crate.
         let targets = [
             type_name::<jaco_network::Discovery>(),
             type_name::<jaco_backup::Address>(),

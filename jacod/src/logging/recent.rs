@@ -1,4 +1,4 @@
-//! Keeps the newest lines of the log in memory, for debug bundles.
+//! Keeps the newest log lines in memory, for debug bundles.
 
 use std::collections::VecDeque;
 use std::io;
@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use tracing_subscriber::fmt::MakeWriter;
 
-/// Maximum number of bytes of lines that are kept.
+/// Maximum total size of the buffered lines.
 const KEPT: usize = 1 << 20;
 
 /// The newest lines. Clones share them.
@@ -20,7 +20,7 @@ struct Lines {
 }
 
 impl Recent {
-    /// All lines that are kept, oldest first, each with its line end.
+    /// Returns all buffered lines, oldest first, each with its newline.
     pub(crate) fn text(&self) -> Vec<u8> {
         let lines = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         lines.lines.iter().flatten().copied().collect()
@@ -37,7 +37,7 @@ impl Recent {
     }
 }
 
-/// Each call of `write` gets one whole event.
+/// Each `write` call receives one complete event.
 impl io::Write for Recent {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
         self.push(line);

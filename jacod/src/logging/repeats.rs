@@ -1,7 +1,7 @@
-//! Leaves out warnings that libraries repeat.
+//! Suppresses repeated warnings from libraries.
 //!
-//! A warning is logged when it is new. If it is repeated, it is logged again every ten minutes, with the number of
-//! times that it was left out.
+//! A warning is logged the first time it occurs. If it repeats, it is logged again every ten minutes, with the number
+//! of times that it was suppressed.
 
 use std::collections::HashMap;
 use std::fmt::{self, Write};
@@ -13,12 +13,12 @@ use tracing::{Event, Level, Subscriber};
 use tracing_subscriber::Layer;
 use tracing_subscriber::layer::Context;
 
-/// Time until a repeated warning is logged again.
+/// The interval at which a repeated warning is logged again.
 const AGAIN: Duration = Duration::from_secs(600);
-/// Maximum number of warnings that are remembered. Beyond that, the one that has not come for the longest time is forgotten.
+/// Maximum number of tracked warnings. Beyond that, the least recently seen one is evicted.
 const REMEMBERED: usize = 256;
-/// A number with at most this many digits is ignored in a comparison, because it changes all the time: an index, a
-/// term, a port, a time. Node ids are longer.
+/// Numbers with at most this many digits are ignored when comparing warnings, because they change constantly: indexes,
+/// terms, ports and times. Node IDs are longer.
 const CHANGING: usize = 9;
 
 /// Whether a warning is logged.
@@ -26,10 +26,10 @@ const CHANGING: usize = 9;
 enum LogDecision {
     /// Logged.
     Pass {
-        /// How many times the same warning was left out since it was last logged.
+        /// How many times the same warning was suppressed since it was last logged.
         left_out: u64,
     },
-    /// Not logged.
+    /// Suppressed.
     LeaveOut,
 }
 
@@ -40,7 +40,7 @@ struct Known {
     left_out: u64,
 }
 
-/// The warnings that are remembered.
+/// The tracked warnings.
 #[derive(Debug, Default)]
 struct Memory(HashMap<String, Known>);
 
@@ -65,7 +65,7 @@ impl Memory {
     }
 }
 
-/// The text without the numbers that differ each time.
+/// Returns the text without the numbers that differ between occurrences.
 fn recognisable(text: &str) -> String {
     let mut key = String::with_capacity(text.len());
     let mut digits = String::new();
@@ -85,7 +85,7 @@ fn recognisable(text: &str) -> String {
     key
 }
 
-/// Leaves out repeated warnings of libraries. Our own crates avoid repeats themselves.
+/// Suppresses repeated library warnings. JACO's own crates avoid repetition themselves.
 #[derive(Debug, Default)]
 pub(super) struct Repeats(Mutex<Memory>);
 
@@ -109,12 +109,12 @@ impl<S: Subscriber> Layer<S> for Repeats {
     }
 }
 
-/// The message and the fields of an event.
+/// An event's message and fields.
 struct Text(String);
 
 impl Visit for Text {
     fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {
-        // Writing into a string never fails.
+        // Writing to a string never fails.
         let _ = write!(self.0, " {field}={value:?}");
     }
 }

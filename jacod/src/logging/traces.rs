@@ -1,6 +1,7 @@
-//! Exports spans to an OpenTelemetry collector, if `JACO_OTLP_ENDPOINT` names one.
+//! Exports spans to an OpenTelemetry collector, if `JACO_OTLP_ENDPOINT` is set.
 //!
-//! A collector that is slow or away costs spans and nothing else: they wait in a bounded queue, which a thread of its own empties.
+//! A slow or unavailable collector only causes spans to be lost: they wait in a bounded queue, which a dedicated thread
+//! drains.
 
 use anyhow::{Context, ensure};
 use jaco_types::TRACE_TARGET;
@@ -17,7 +18,7 @@ use crate::config::Config;
 
 const VARIABLE: &str = "JACO_OTLP_ENDPOINT";
 
-/// The layer that exports; `None` without an endpoint. Must be called inside the runtime.
+/// Returns the export layer, or `None` if no endpoint is set. Must be called inside the Tokio runtime.
 pub(super) fn layer<S>(config: &Config) -> anyhow::Result<Option<impl Layer<S> + use<S>>>
 where
     S: tracing::Subscriber + for<'a> LookupSpan<'a>,

@@ -1,4 +1,4 @@
-//! Encodes the results of the backups in a repository. Every node has the same, from the store.
+//! Encodes the repository backup metrics. They come from the cluster state, so every node reports the same values.
 
 use jaco_proto::v1::backup_status::{Task, Volume};
 use jaco_state::View;

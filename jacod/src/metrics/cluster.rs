@@ -1,4 +1,4 @@
-//! Encodes the metrics that every node reads from the store: the states of nodes and deployments, and the last backup.
+//! Encodes the metrics that every node reads from the cluster state: node and deployment states, and the last backup.
 
 use jaco_state::View;
 use jaco_types::{Deployment, DeploymentStatus, Node, NodeState, NodeStatus};

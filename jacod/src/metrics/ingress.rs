@@ -1,4 +1,4 @@
-//! Encodes the metrics of the ingress, of its routes and of its certificates.
+//! Encodes the ingress, route and certificate metrics.
 
 use std::fmt::Result;
 
@@ -21,7 +21,7 @@ pub(super) fn ingress(encoder: &mut DescriptorEncoder<'_>, stats: &Stats) -> Res
 }
 
 fn routes(encoder: &mut DescriptorEncoder<'_>, stats: &Stats) -> Result {
-    // The library does not escape labels, and a path may have a quote.
+    // The library does not escape label values, and a path may contain a quote.
     let labels = |name: &str| vec![("route", name.replace('"', "\\\""))];
     finished(
         encoder,
@@ -45,7 +45,7 @@ fn routes(encoder: &mut DescriptorEncoder<'_>, stats: &Stats) -> Result {
     each("route_sent_bytes", "Bytes of bodies to clients", MetricType::Counter, |route| route.sent_bytes)
 }
 
-/// Requests by class and by duration.
+/// Encodes the request counts by status class, and the latency histogram.
 fn finished(encoder: &mut DescriptorEncoder<'_>, prefix: &str, series: &[(Labels, &Finished)]) -> Result {
     let name = format!("{prefix}_requests");
     let mut family = encoder.encode_descriptor(&name, "Finished requests by class", None, MetricType::Counter)?;

@@ -1,4 +1,4 @@
-//! Encodes the problems of the cluster.
+//! Encodes the cluster's problems as metrics.
 
 use jaco_problems::Problem;
 use prometheus_client::collector::Collector;
@@ -11,7 +11,7 @@ pub(super) struct Problems(pub(super) Vec<Problem>);
 
 impl Collector for Problems {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> std::fmt::Result {
-        // The library does not escape labels, and the path of a route may have a quote.
+        // The library does not escape label values, and a route path may contain a quote.
         let escaped = |text: &str| text.replace('\\', "\\\\").replace('"', "\\\"");
         let series = self.0.iter().map(|problem| {
             let labels = vec![

@@ -1,4 +1,5 @@
-//! Fetches the metrics that a container of this node offers. The container is not trusted: time, size and number have limits.
+//! Scrapes the metrics that a container on this node exposes. The container is untrusted, so time, size and concurrency
+//! are limited.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -14,14 +15,15 @@ use tokio::net::TcpStream;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 const LARGEST: usize = 4 << 20;
-/// Bytes for all answers. A fetch reserves [`LARGEST`], and keeps only its size until the scraper has taken it.
+/// The memory budget for all responses. A fetch reserves [`LARGEST`], and then holds only its actual size until the
+/// scraper has read it.
 const MEMORY: usize = 32 * LARGEST;
-/// Shorter than the 10 s of a scraper, so that it gets the reason.
+/// Shorter than a scraper's 10 s timeout, so that it receives the reason.
 const DEADLINE: Duration = Duration::from_secs(8);
 
 pub(crate) struct ReplicaScraper(Arc<Semaphore>);
 
-/// An answer, which counts against [`MEMORY`] until the scraper has taken it.
+/// A response, which counts against [`MEMORY`] until the scraper has read it.
 struct Counted {
     body: Bytes,
     _permit: OwnedSemaphorePermit,
@@ -62,7 +64,7 @@ async fn get(address: SocketAddr, path: &str) -> anyhow::Result<Bytes> {
         .body(Empty::<Bytes>::new())?;
     let (mut sender, connection) =
         hyper::client::conn::http1::handshake(TokioIo::new(TcpStream::connect(address).await?)).await?;
-    // The connection ends when this block drops the sender.
+    // The connection closes when this block drops the sender.
     let answer = async move {
         let response = sender.send_request(request).await?;
         ensure!(response.status() == StatusCode::OK, "it answers {}", response.status());
@@ -100,7 +102,7 @@ mod tests {
         assert!(fetch_from(&scraper, 200, LARGEST + 1).await.unwrap_err().message.contains("limit"));
         assert!(fetch_from(&scraper, 302, 0).await.unwrap_err().message.contains("302"));
         let mut waiting = Vec::new();
-        // Small answers that a scraper never takes must not shut others out.
+        // Small responses that a scraper never reads must not block others.
         for size in [3; 100].into_iter().chain([LARGEST; 31]) {
             waiting.push(fetch_from(&scraper, 200, size).await.unwrap());
         }

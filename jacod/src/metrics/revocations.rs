@@ -1,4 +1,4 @@
-//! Measures how long a revoked token still works on this node.
+//! Measures how long a revoked token remains valid on this node.
 
 use std::sync::Arc;
 
@@ -7,7 +7,7 @@ use jaco_task::TaskContext;
 use jaco_types::Token;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 
-/// Time from the revocation of a token until this node has applied it.
+/// The time from a token revocation until this node applies it.
 #[derive(Clone)]
 pub(crate) struct Revocations(pub(super) Histogram);
 
@@ -17,7 +17,7 @@ impl Revocations {
         Revocations(Histogram::new(exponential_buckets(0.001, 2.0, 15)))
     }
 
-    /// Follows the store until `context` stops.
+    /// Watches the store until `context` stops.
     pub(crate) async fn follow(self, store: Arc<dyn Store>, clock: Arc<dyn Clock>, context: TaskContext) {
         let mut watcher = store.watch(WatchFrom::Now);
         loop {
@@ -27,7 +27,7 @@ impl Revocations {
             };
             match event {
                 Some(Event::Batch(batch)) => self.observe(&batch, clock.now_ms()),
-                // A snapshot does not show when this node could have learned of a revocation.
+                // A snapshot does not show when this node could have learned about a revocation.
                 Some(Event::Snapshot(_)) => {}
                 None => return context.shutdown.cancelled().await,
             }

@@ -1,4 +1,4 @@
-//! Encodes what this node and its containers use.
+//! Encodes the resource usage of this node and its containers.
 
 use jaco_controlplane::HostSampler;
 use jaco_runtime::{NodeUsage, Usage};

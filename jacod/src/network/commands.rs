@@ -8,7 +8,7 @@ use jaco_network::{DnsSockets, remove_from_host, serve_helper};
 use crate::config::Config;
 use crate::sockets::Inherited;
 
-/// A helper that its socket has started ends after this time without a request. It is longer than the daemon's tick.
+/// A socket-activated helper exits after this long without a request. This is longer than the daemon's resync interval.
 const IDLE: Duration = Duration::from_secs(120);
 
 pub(crate) fn helper(config: &Config) -> anyhow::Result<()> {
@@ -22,7 +22,7 @@ pub(crate) fn helper(config: &Config) -> anyhow::Result<()> {
 }
 
 pub(crate) fn clean(config: &Config) -> anyhow::Result<()> {
-    // A daemon that manages the network of this host has this port.
+    // A daemon that manages this host's network holds this port.
     let port = config.dns_port;
     let _lock = DnsSockets::bind(port)
         .with_context(|| format!("port {port} cannot be had: stop jacod first, and run this as root"))?;

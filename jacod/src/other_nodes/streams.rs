@@ -1,4 +1,4 @@
-//! Lets backups and volumes open their streams to other nodes. The type of the messages chooses the call.
+//! Opens the backup and volume streams to other nodes. The message type selects the call.
 
 use std::time::Duration;
 

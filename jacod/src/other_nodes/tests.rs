@@ -33,7 +33,7 @@ struct RunningNode {
     _disk: tempfile::TempDir,
 }
 
-/// A client that calls other nodes as `node`, with a certificate for `key` that the authority signed.
+/// Returns a client that calls other nodes as `node`, with a CA-signed certificate for `key`.
 fn dialer(authority: &Authority, node: &Node, key: &PrivateKey) -> (NodeClient, Arc<LiveCredential>) {
     let request = CertificateRequest::new(key, &RequestNames::default()).unwrap();
     let now_ms = jaco_identity::WallClock::now_ms(&SystemWallClock);
@@ -118,12 +118,12 @@ async fn three_stores_are_one_over_tls() {
         assert!(view.get::<Claim>("port:tcp/1").is_some());
     }
 
-    // A write on a follower goes to the leader, and is in the follower's own view when it returns.
+    // A write on a follower is forwarded to the leader, and is visible in the follower's view when it returns.
     second.store.propose(claim("tcp/2", "local")).await.unwrap();
     assert!(second.store.view().get::<Claim>("port:tcp/2").is_some());
     assert!(third.store.linearizable_view().await.unwrap().get::<Claim>("port:tcp/2").is_some());
 
-    // The leader checks the write again: in its own name a node may write only its observations.
+    // The leader authorizes the write again: under its own identity, a node may write only its observations.
     let refused = second.store.propose(claim("tcp/9", "system")).await;
     assert!(matches!(refused, Err(ProposeError::NotPermitted { .. })), "{refused:?}");
 
@@ -131,7 +131,7 @@ async fn three_stores_are_one_over_tls() {
     a_node_that_missed_a_join_asks_one_it_knows([&first, &second, &third]).await;
     another_key_than_that_of_the_record_is_refused(&authority, &first.node).await;
 
-    // A call reaches the other daemon. That one has nothing but a store, and says so.
+    // A call reaches the other daemon, which has only a store and rejects the call as unsupported.
     let others = OtherDaemons(Some(second.node_client.clone()));
     let status = async |node: Node| {
         jaco_api::ask(&others, &node, jaco_proto::v1::NodeStatusRequest::default(), Duration::from_secs(5)).await
@@ -146,7 +146,7 @@ async fn three_stores_are_one_over_tls() {
     assert_eq!(answer.details.get("hostname").map(String::as_str), Some("n1"), "{answer:?}");
     assert!(answer.message.contains("jaco node list"), "{answer}");
 
-    // A leader that stops hands over; the others go on.
+    // A leader that stops transfers its leadership, and the others continue.
     first.stop().await;
     let leads = |running: &&RunningNode| matches!(running.store.leadership(), Leadership::Leader { .. });
     jaco_testkit::eventually("a new leader", async || [&second, &third].iter().any(leads)).await;
@@ -156,7 +156,7 @@ async fn three_stores_are_one_over_tls() {
     third.stop().await;
 }
 
-/// An attacker with a copy of one node's disk can sign certificates: for an unknown node, or in the name of another one.
+/// An attacker with a copy of one node's disk can sign certificates, for an unknown node or to impersonate another one.
 async fn a_certificate_alone_admits_no_node(authority: &Authority, callee: &Node) {
     let stranger = Node { id: NodeId(0x5eed), ..callee.clone() };
     let impostor = Node { id: NodeId(1), ..callee.clone() };
@@ -191,7 +191,7 @@ async fn a_node_that_missed_a_join_asks_one_it_knows([first, second, third]: [&R
     assert!(!known.confirm(third.node.id, &key(first), from).await, "another key");
     assert!(!known.confirm(NodeId(0x5eed), &key(third), from).await, "another node");
 
-    // The only node that it knows is gone, and another server has its address.
+    // The only node that it knows is gone, and another server has that node's address.
     let mut transaction = Transaction::new("system");
     transaction.put(Node { cluster_address: third.node.cluster_address.clone(), ..first.node.clone() });
     old.commit(transaction).unwrap();
@@ -204,7 +204,7 @@ async fn a_node_that_missed_a_join_asks_one_it_knows([first, second, third]: [&R
     assert!(!without_memory().confirm(third.node.id, &key(third), from).await, "a removed node may have signed it");
 }
 
-/// A call fails if a node answers in the name of another one.
+/// A call fails if the responding node impersonates another one.
 async fn another_key_than_that_of_the_record_is_refused(authority: &Authority, callee: &Node) {
     let (node_client, _credential) = dialer(authority, callee, &PrivateKey::generate().unwrap());
     node_client.expect_keys(|_node| Some(vec!["ab".repeat(32)]));

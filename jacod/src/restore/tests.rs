@@ -1,4 +1,4 @@
-//! Tests restore and recovery on real data directories, with a cluster as `jaco cluster init` leaves it.
+//! Tests restore and recovery on real data directories, with a cluster as `jaco cluster init` creates it.
 
 use std::os::unix::fs::PermissionsExt;
 use std::sync::Arc;
@@ -35,7 +35,7 @@ struct Cluster {
 }
 
 impl Cluster {
-    /// A stopped cluster of this node and a second one.
+    /// Returns a stopped cluster with this node and one other.
     async fn stopped() -> Cluster {
         let folder = tempfile::tempdir().unwrap();
         let config = config(folder.path(), "node-a");
@@ -106,7 +106,7 @@ fn target(backup: &[u8], recovery: &str) -> Target {
     Target { config: config(data.path(), "node-z"), _files: files, data, arguments }
 }
 
-/// Everything in a data directory but the lock.
+/// Lists everything in a data directory except the lock.
 fn names(folder: &Path) -> Vec<String> {
     let names = fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().file_name().into_string().unwrap());
     let mut names: Vec<String> = names.filter(|name| name != "lock").collect();
@@ -114,7 +114,7 @@ fn names(folder: &Path) -> Vec<String> {
     names
 }
 
-/// Checks that no file of a data directory has one of the cluster's secrets in clear. The node's own keys do not count.
+/// Asserts that no file in a data directory contains a cluster secret in plaintext. The node's own keys do not count.
 fn assert_nothing_is_given_away(data_dir: &Path, cluster: &Cluster) {
     let body = cluster.authority.lines().find(|line| !line.starts_with("-----")).unwrap();
     let secrets = [body.to_owned(), cluster.recovery.reveal().to_string()];
@@ -135,7 +135,7 @@ fn assert_nothing_is_given_away(data_dir: &Path, cluster: &Cluster) {
     assert!(searched > 5, "only {searched} files");
 }
 
-/// Opens a data directory as the daemon does. Returns its trust and its state.
+/// Opens a data directory as the daemon does. Returns its credentials and its state.
 async fn start(data_dir: &Path) -> (Trust, View) {
     let lock = DataDirLock::acquire(data_dir).unwrap();
     assert!(!Staging::finish(&lock).unwrap());
@@ -157,7 +157,7 @@ async fn start(data_dir: &Path) -> (Trust, View) {
 async fn a_backup_becomes_a_cluster_of_one_on_a_fresh_host() {
     let cluster = Cluster::stopped().await;
     let target = target(&cluster.backup(), &cluster.recovery.reveal());
-    // A daemon has run there before.
+    // A daemon has run in this directory before.
     let id = load_or_create_node_id(target.data.path(), 0x77).unwrap();
     let store = ReplicatedStore::open(Options::new(target.data.path(), id)).await.unwrap();
     store.shutdown().await;
@@ -185,7 +185,7 @@ async fn a_backup_becomes_a_cluster_of_one_on_a_fresh_host() {
     let sealing = Sealing::new(trust.record.node_id, trust.seal_key);
     assert_eq!(sealing.authority(&view).unwrap().key_pem().as_str(), cluster.authority);
     assert_nothing_is_given_away(target.data.path(), &cluster);
-    // A second restore is refused, because the directory has state now.
+    // A second restore is rejected, because the directory is no longer empty.
     let error = run(&target.arguments, &target.config).unwrap_err();
     assert_eq!(error.code, ErrorCode::RestoreNotEmpty);
 }
@@ -250,7 +250,7 @@ async fn one_of_two_nodes_becomes_a_cluster_of_its_own() {
     let sealing = Sealing::new(cluster.id, trust.seal_key);
     assert_eq!(sealing.authority(&view).unwrap().key_pem().as_str(), cluster.authority);
     assert_nothing_is_given_away(cluster.folder.path(), &cluster);
-    // The recovery key still opens the sealed values.
+    // The recovery key still decrypts the encrypted values.
     open_with_recovery_key(&view, &cluster.recovery).unwrap();
 }
 
@@ -262,7 +262,8 @@ fn a_node_without_a_cluster_has_nothing_to_recover() {
     assert_eq!(error.code, ErrorCode::ClusterUninitialized);
 }
 
-/// The code of the plan's error. The file of the key is missing, so a plan that gets past the data directory fails there.
+/// Returns the error code of the dry run. The key file is missing, so a run that passes the data directory checks fails
+/// there.
 async fn error_of_plan(config: &Config, flags: &[&str]) -> ErrorCode {
     #[derive(clap::Parser)]
     struct Line {

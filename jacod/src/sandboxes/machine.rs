@@ -1,4 +1,4 @@
-//! Gives the keeper of sandboxes this node's engine, network and log store.
+//! Gives the sandbox manager access to this node's Docker daemon, network and log store.
 
 use std::collections::BTreeSet;
 use std::future::ready;
@@ -26,7 +26,7 @@ pub(crate) struct OwnMachine {
     pub(crate) specs: StoredSpecs,
     pub(crate) logs: Arc<OwnLogs>,
     pub(crate) cluster_id: String,
-    /// For the files that containers mount. Absolute.
+    /// The absolute path of the directory for the files that containers mount.
     pub(crate) directory: PathBuf,
 }
 
@@ -35,7 +35,7 @@ fn unavailable(reason: impl Into<String>) -> UserError {
 }
 
 impl OwnMachine {
-    /// The template's service with its command and its variables.
+    /// Returns the template's service, with its command and environment variables.
     fn service(&self, template: &Template) -> Result<ServiceSpec, UserError> {
         let spec = self.specs.open(&template.deployment, template.revision).map_err(unavailable)?;
         spec.services.get(&template.name).cloned().ok_or_else(|| unavailable("the template is gone"))
@@ -121,7 +121,7 @@ impl Machine for OwnMachine {
                 .next()
                 .await;
             let last = last.and_then(Result::ok).map(|line| String::from_utf8_lossy(&line.bytes).into_owned());
-            // The engine puts the time before each line.
+            // Docker prefixes each line with a timestamp.
             let words = last.and_then(|line| Some(line.split_once(' ')?.1.to_owned()));
             Some(words.unwrap_or_else(|| format!("exit code {}", ended.exit_code)))
         })

@@ -1,4 +1,4 @@
-//! Builds the API over all other parts.
+//! Builds the API on top of all other components.
 
 use std::sync::Arc;
 
@@ -32,7 +32,7 @@ pub(super) fn build(parts: &Parts, logging: &Arc<Logging>) -> Api {
         backups: cluster.map(|cluster| cluster.backups.clone()),
         alerts: cluster.map(|cluster| cluster.alerts.clone()),
         sandboxes: cluster.map(|cluster| cluster.sandboxes.clone()),
-        // The runtime always has these two, but the API offers them only in a cluster.
+        // The runtime always has these two, but the API exposes them only in a cluster.
         blobs: cluster.is_some().then(|| Arc::clone(&data.blobs)),
         images: cluster.is_some().then(|| Arc::clone(&data.images)),
         limits: Limits::default(),
@@ -75,7 +75,7 @@ fn network(Parts { base, workload, entrance, .. }: &Parts) -> OwnNetwork {
     }
 }
 
-/// Ports of the daemon itself: no deployment may publish them.
+/// Returns the daemon's own ports, which no deployment may publish.
 fn reserved_ports(config: &Config) -> Vec<u16> {
     [config.listen_addr, config.cluster_addr, config.http_addr, config.https_addr, config.metrics_addr]
         .iter()

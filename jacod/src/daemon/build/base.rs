@@ -1,4 +1,4 @@
-//! Opens the store, and connects it with the other nodes.
+//! Opens the store and connects it to the other nodes.
 
 use std::sync::Arc;
 
@@ -17,12 +17,13 @@ use crate::other_nodes::OtherDaemons;
 use crate::own_node::own_record;
 use crate::trust::Trust;
 
-/// What a node has because it belongs to a cluster, before any part is built. The parts of the cluster take it over.
+/// The credentials that a node has as a cluster member, loaded before any component is built. The cluster components
+/// take them over.
 pub(super) struct Membership {
     pub(super) trust: Trust,
     /// Connects to other nodes.
     pub(super) dialer: NodeClient,
-    /// Opens the cluster's secrets with this node's key.
+    /// Decrypts the cluster's secrets with this node's key.
     pub(super) sealing: Sealing,
 }
 
@@ -34,7 +35,7 @@ impl Membership {
     }
 }
 
-/// Opens the store of the node's cluster, or a store of its own while the node belongs to none.
+/// Opens the store of the node's cluster, or a standalone store if the node is not part of a cluster.
 pub(super) async fn open(
     config: Config,
     node: NodeId,
@@ -68,9 +69,9 @@ pub(super) async fn open(
     })
 }
 
-/// Makes calls to other nodes fail unless the node answers with the key in its record.
+/// Makes calls to other nodes fail unless the node presents the key in its record.
 fn expect_keys(dialer: &NodeClient, store: &Arc<dyn Store>) {
-    // Weak, because the store itself has `dialer`: a strong reference would keep the store alive after the daemon's cycle.
+    // Use a weak reference: the store owns `dialer`, so a strong one would keep the store alive after the cycle ends.
     let store = Arc::downgrade(store);
     dialer.expect_keys(move |node| {
         let view = store.upgrade()?.view();

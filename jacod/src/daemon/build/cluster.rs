@@ -1,4 +1,5 @@
-//! Builds the parts that only a node of a cluster has. All of them need its key for the cluster's secrets.
+//! Builds the components that only a cluster member has. All of them need the node's key to decrypt the cluster's
+//! secrets.
 
 use std::io;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Starts the ingress, on the sockets that the previous cycle or the service manager has kept.
+//! Starts the ingress, on the sockets retained by the previous cycle or by systemd.
 
 use std::net::{SocketAddr, TcpListener};
 use std::sync::Arc;
@@ -37,7 +37,7 @@ pub(super) fn start(process: &mut Process, node: NodeId, trust: Option<&Trust>) 
     Ok(Entrance { ingress: Arc::new(ingress), failed_requests, dashboard_requests, gateway })
 }
 
-/// Takes the kept sockets out of the process, and returns options that have nothing else.
+/// Takes the retained sockets from the process, and returns options in which only the sockets are set.
 fn socket_options(process: &mut Process, trust: Option<&Trust>) -> anyhow::Result<Options> {
     let config = &process.config;
     let has_cluster = trust.is_some();
@@ -49,7 +49,8 @@ fn socket_options(process: &mut Process, trust: Option<&Trust>) -> anyhow::Resul
         let mut kept = std::mem::take(kept);
         if has_cluster {
             kept = sockets::close_others(scheme, kept, &ipv6::fitting(address, Some(serves_ipv6)));
-            // Any command of `jaco` starts the daemon, so ports 80 and 443 are bound only once the node belongs to a cluster.
+            // Any `jaco` command starts the daemon, so ports 80 and 443 are bound only once the node is part of a
+            // cluster.
             if kept.is_empty() {
                 return vec![HttpListener::Bind(ipv6::listener_address(address, serves_ipv6))];
             }
@@ -67,7 +68,7 @@ fn socket_options(process: &mut Process, trust: Option<&Trust>) -> anyhow::Resul
     })
 }
 
-/// Names the key of the configuration that the operator must look at.
+/// Adds the configuration key that the operator needs to check to an error.
 fn with_setting(error: StartError, config: &Config) -> anyhow::Error {
     let setting = match &error {
         StartError::Listen(Scheme::Http, _) | StartError::Thread(_) => format!("http_addr {}", config.http_addr),

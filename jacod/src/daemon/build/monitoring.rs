@@ -1,4 +1,4 @@
-//! Builds the lookout for problems, and the metrics.
+//! Builds the problem detector and the metrics.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;

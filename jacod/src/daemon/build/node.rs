@@ -1,4 +1,4 @@
-//! Builds the parts that every node has: its network, its data, its containers and the control plane.
+//! Builds the components that every node has: networking, data, containers and the control plane.
 
 use std::sync::Arc;
 
@@ -17,7 +17,7 @@ use crate::traffic::ClusterTraffic;
 use crate::volumes::OwnDisk;
 use crate::{builds, files, images, network, runtime, stored_logs};
 
-/// The parts that the monitoring and the parts of a cluster are built on.
+/// The components on which monitoring and the cluster components are built.
 pub(super) struct NodeParts {
     pub(super) base: Base,
     pub(super) entrance: Entrance,

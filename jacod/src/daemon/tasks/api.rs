@@ -1,4 +1,4 @@
-//! Starts the tasks that take the requests of operators: the API, the dashboard's domain, and the gateway of the sandboxes.
+//! Starts the tasks that serve operator requests: the API, the dashboard domain, and the sandbox gateway.
 
 use jaco_api::{Api, PortLimits, serve_tls, serve_unix};
 use jaco_task::OnExit;

@@ -1,4 +1,5 @@
-//! Starts the tasks that a node needs to find out whether it was put back or copied, and to catch up. None of them starts a container.
+//! Starts the tasks that a node needs to catch up, and to find out whether it is a clone or was restored from a
+//! snapshot. None of them starts a container.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,9 +17,9 @@ use crate::self_check;
 use crate::sessions::{NodeFacts, SessionReceiver};
 use crate::stop_order::{API_TLS, DEMAND, METRICS, NODE_PORT, SESSION, STORE, UNUSED_CONNECTIONS};
 
-/// How often the watchdog learns whether consensus still answers.
+/// The interval at which the watchdog is told that consensus is still responding.
 const STORE_PULSE: Duration = Duration::from_secs(10);
-/// How often unused connections to other nodes are looked for.
+/// The interval at which unused connections to other nodes are closed.
 const CONNECTIONS_TICK: Duration = Duration::from_secs(5);
 
 pub(in crate::daemon) fn start(parts: &Parts, api: &Api) {
@@ -38,14 +39,15 @@ pub(in crate::daemon) fn start(parts: &Parts, api: &Api) {
 fn spawn_connection_cleanup(base: &Base, cluster: &ClusterParts) {
     let (dialer, store) = (cluster.dialer.clone(), base.replicated_store.clone());
     base.supervisor.spawn_loop(LoopSpec::new(UNUSED_CONNECTIONS, CONNECTIONS_TICK), Wake::new(), move |_context| {
-        // Between distant voters, a handshake would use up the time that raft gives a vote.
+        // Keep connections between voters open: over a long distance, a handshake would exhaust Raft's vote timeout.
         let voters = Vec::from_iter(store.status().voters);
         dialer.close_unused(if voters.contains(&store.node_id()) { &voters } else { &[] });
         std::future::ready(Ok::<(), std::convert::Infallible>(()))
     });
 }
 
-/// Watches the store. An I/O error of the log or of a snapshot ends the daemon, because it could not keep what it acknowledges.
+/// Monitors the store. An I/O error in the log or a snapshot stops the daemon, because it could not persist what it
+/// acknowledges.
 fn spawn_store_watch(base: &Base) {
     let (replicated_store, config) = (base.replicated_store.clone(), base.config.clone());
     base.supervisor.spawn_service(STORE, OnExit::StopNode, move |context| {
@@ -84,7 +86,7 @@ fn spawn_metrics(Parts { base, monitoring, listeners, .. }: &Parts) {
     });
 }
 
-/// Closes connections to a port of the cluster while this node belongs to none.
+/// Closes all connections to a cluster port while this node is not part of a cluster.
 fn spawn_refusal(base: &Base, name: &'static str, listener: &std::net::TcpListener) {
     let listener = listener.try_clone();
     base.supervisor.spawn_service(name, OnExit::Restart(Backoff::default()), move |context| {
@@ -96,7 +98,7 @@ fn spawn_refusal(base: &Base, name: &'static str, listener: &std::net::TcpListen
     });
 }
 
-/// Serves the port for other nodes: consensus, sessions, certificates, logs.
+/// Serves the port for other nodes: consensus, sessions, certificates and logs.
 fn spawn_node_port(Parts { base, control_plane, listeners, .. }: &Parts, cluster: &ClusterParts, api: &Api) {
     let api = InternalApi::new(InternalParts {
         store: Arc::clone(&base.store),
@@ -137,7 +139,7 @@ fn spawn_renewal(base: &Base, cluster: &ClusterParts) {
     renewal.spawn(&base.supervisor);
 }
 
-/// Keeps this node's session with the leader.
+/// Maintains this node's session with the leader.
 fn spawn_session(parts: &Parts, cluster: &ClusterParts) {
     let Parts { base, control_plane, workload, .. } = parts;
     let client = Arc::new(SessionClient::new(

@@ -1,4 +1,5 @@
-//! Starts the node's work: all tasks that must not run on a copy of a node, or on one that was put back and has not caught up.
+//! Starts the workload tasks: all tasks that must not run on a clone, or on a node that was restored from a snapshot
+//! and has not caught up.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,20 +15,21 @@ use crate::daemon::parts::{Base, ClusterParts, Parts};
 use crate::stop_order::{ALERTS, AUTHORITY, PORTS, REVOCATIONS, ROUTES, RUNTIME, SCHEDULER};
 use crate::{allocator, backups, builds, failed_requests, files, images, previews, sandboxes, stored_logs};
 
-/// The scheduler makes a full pass this often, even if no change has woken it.
+/// The interval of a full scheduler pass, even if no change triggers one.
 const SCHEDULER_TICK: Duration = Duration::from_secs(30);
 
-/// The quiet time before a pass of the scheduler, which each step of a rollout waits for; and the longest wait while changes keep coming.
+/// The debounce delay before a scheduler pass, which every rollout step waits for, and the maximum delay while changes
+/// keep arriving.
 const SCHEDULER_DEBOUNCE: Duration = Duration::from_millis(4);
 const SCHEDULER_MAX_WAIT: Duration = Duration::from_millis(200);
 
-/// Time until the next attempt, when the report of unavailable ports could not be committed.
+/// The retry interval if the report of unavailable ports could not be committed.
 const PORTS_TICK: Duration = Duration::from_secs(5);
 
-/// Longest time between a node's report that it is ready and the next step of the authority's replacement.
+/// Maximum time between a node reporting that it is ready and the next step of a CA rotation.
 const AUTHORITY_TICK: Duration = Duration::from_secs(5);
 
-/// Longest time until a new leader continues the orders of its predecessor.
+/// Maximum time until a new leader resumes its predecessor's certificate orders.
 const ISSUER_TICK: Duration = Duration::from_secs(3);
 
 pub(in crate::daemon) fn start(parts: &Parts) {
@@ -66,8 +68,8 @@ fn start_in_cluster(parts: &Parts, cluster: &ClusterParts) {
     LeaderLoops::new(Arc::clone(store), control_plane.sessions.clone(), raft).spawn(supervisor);
 }
 
-/// Starts the runtime, even without a leader. Containers that ran before are started again, and none is
-/// removed before the store has caught up.
+/// Starts the runtime, even without a leader. Containers that were running are started again, and none is removed
+/// before the store has caught up.
 fn spawn_runtime(Parts { base, workload, .. }: &Parts) {
     let runtime = Arc::clone(&workload.runtime);
     base.supervisor.spawn_service(RUNTIME, OnExit::Restart(Backoff::default()), move |context| {
@@ -76,7 +78,7 @@ fn spawn_runtime(Parts { base, workload, .. }: &Parts) {
     });
 }
 
-/// Starts the updates of the ingress's routes. Until the store has caught up, the ingress uses the cached routes.
+/// Starts updating the ingress routes. Until the store has caught up, the ingress uses its cached routes.
 fn spawn_routes(Parts { base, entrance, .. }: &Parts) {
     let (ingress, replicated_store) = (Arc::clone(&entrance.ingress), base.replicated_store.clone());
     base.supervisor.spawn_service(ROUTES, OnExit::Restart(Backoff::default()), move |context| {
@@ -130,8 +132,8 @@ fn spawn_revocation_times(Parts { base, monitoring, .. }: &Parts) {
     });
 }
 
-/// Carries on a replacement of the cluster's certificate authority, while this node leads. It has its own loop, so
-/// that it continues when the data key cannot be replaced.
+/// Advances a rotation of the cluster CA while this node is the leader. It has its own control loop, so that it
+/// continues when the data key cannot be rotated.
 fn spawn_authority(Parts { base, control_plane, .. }: &Parts, cluster: &ClusterParts) {
     let (enrolment, sessions) = (cluster.enrolment.clone(), control_plane.sessions.clone());
     base.supervisor.spawn_loop(LoopSpec::new(AUTHORITY, AUTHORITY_TICK), Wake::new(), move |_context| {
@@ -140,7 +142,7 @@ fn spawn_authority(Parts { base, control_plane, .. }: &Parts, cluster: &ClusterP
     });
 }
 
-/// Gets and renews the certificates of domains, while this node leads.
+/// Obtains and renews domain certificates while this node is the leader.
 fn spawn_issuer(Parts { base, entrance, .. }: &Parts, cluster: &ClusterParts) {
     let surroundings = ClusterSurroundings {
         ingress: Arc::clone(&entrance.ingress),
@@ -163,7 +165,7 @@ fn spawn_issuer(Parts { base, entrance, .. }: &Parts, cluster: &ClusterParts) {
 
 fn spawn_upgrades(base: &Base) {
     let socket = base.config.upgrade_socket();
-    // The connection says nothing: the helper asks the daemon what was requested.
+    // The connection carries no data: the helper queries the daemon for the request.
     spawn_upgrade_loop(&base.supervisor, Arc::clone(&base.store), base.node, move || {
         if let Err(error) = std::os::unix::net::UnixStream::connect(&socket) {
             tracing::warn!(%error, socket = %socket.display(), "the upgrade helper cannot be started");
