@@ -89,12 +89,12 @@ impl Unit {
 
     /// Returns the reason if the daemon has definitely failed. `before` is the restart count at the start of the wait.
     fn failure(&self, before: u32) -> Option<String> {
-        let more = "`journalctl -u jaco` shows more";
+        let more = "see `journalctl -u jaco` for details";
         if let Some(reason) = self.status.strip_prefix(FAILED_STATUS) {
-            return Some(format!("jacod cannot run: {reason} ({more})"));
+            return Some(format!("jacod failed: {reason} ({more})"));
         }
         let fails = self.active == "failed" || self.restarts.saturating_sub(before) >= RESTARTS;
-        fails.then(|| format!("systemd starts jacod, and it ends before it answers: {more}"))
+        fails.then(|| format!("systemd started jacod, but it exited before responding; {more}"))
     }
 }
 

@@ -128,7 +128,7 @@ impl Client {
                 let is_from_daemon = !status.details().is_empty();
                 return Err(if is_from_daemon { error } else { self.final_error(repeat, error) });
             }
-            tracing::debug!(code = %error.code, attempt, "not answered, trying again");
+            tracing::debug!(code = %error.code, attempt, "call failed, retrying");
             last = Some(error);
             if deadline.limit(tokio::time::sleep(wait)).await.is_none() {
                 break;
@@ -146,14 +146,14 @@ impl Client {
             (Repeat::Deduplicated | Repeat::NotIdempotent, ErrorCode::Unreachable) => UserError::new(
                 ErrorCode::OutcomeUnknown,
                 format!(
-                    "the connection to {} broke before the answer: the change may or may not have been made; look \
-                     with jaco status or jaco history",
+                    "lost the connection to {} before it responded: the change may or may not have been applied; \
+                     check with jaco status or jaco history",
                     self.endpoint
                 ),
             )
             .with("reason", error.message),
             (_, ErrorCode::Unreachable) => {
-                let message = format!("the connection to {} broke: {}", self.endpoint, error.message);
+                let message = format!("lost the connection to {}: {}", self.endpoint, error.message);
                 UserError { message, ..error }
             }
             _ => error,
@@ -165,12 +165,13 @@ impl Client {
         match repeat {
             Repeat::Read | Repeat::Stream => UserError::new(
                 ErrorCode::Unreachable,
-                format!("no answer from {} within {seconds}s; --timeout sets a longer deadline", self.endpoint),
+                format!("no response from {} within {seconds}s; use --timeout to wait longer", self.endpoint),
             ),
             Repeat::Deduplicated | Repeat::NotIdempotent => UserError::new(
                 ErrorCode::OutcomeUnknown,
                 format!(
-                    "no answer from {} within {seconds}s: the change may or may not have been made; look with jaco status or jaco history",
+                    "no response from {} within {seconds}s: the change may or may not have been applied; check with \
+                     jaco status or jaco history",
                     self.endpoint
                 ),
             ),
@@ -179,7 +180,7 @@ impl Client {
 }
 
 fn decode<T: Message + Default>(message: Bytes) -> Result<T, UserError> {
-    T::decode(message).map_err(|error| UserError::internal("the daemon's response cannot be decoded", error))
+    T::decode(message).map_err(|error| UserError::internal("cannot decode the daemon's response", error))
 }
 
 /// The responses of a streaming call.

@@ -82,7 +82,7 @@ async fn connect_socket(path: &Path) -> Result<Channel, UserError> {
         Err(_) => Err(UserError::new(
             ErrorCode::Unreachable,
             format!(
-                "{} does not answer within {}s: is jacod stopped or overloaded?",
+                "no response from {} within {}s; check whether jacod is stopped or overloaded",
                 path.display(),
                 CONNECT_TIMEOUT.as_secs()
             ),
@@ -104,27 +104,31 @@ fn explain(path: &Path, error: &tonic::transport::Error) -> UserError {
         }
         cause = inner.source();
     }
-    UserError::new(ErrorCode::Unreachable, format!("{} did not answer as jacod does", path.display()))
-        .with("socket", path.display())
-        .with("reason", error)
+    UserError::new(
+        ErrorCode::Unreachable,
+        format!("unexpected response from {}; check that it is jacod's control socket", path.display()),
+    )
+    .with("socket", path.display())
+    .with("reason", error)
 }
 
 pub(crate) fn explain_io(path: &Path, error: &io::Error) -> UserError {
     let shown = path.display();
-    let start = "start jacod (systemctl start jaco; without that unit, run jacod as root), or name another socket \
-                 with --socket or JACO_SOCKET, or a remote node with --server or JACO_SERVER";
+    let start = "start jacod (systemctl start jaco, or run jacod as root if there is no such unit), select another \
+                 socket with --socket or JACO_SOCKET, or select a remote node with --server or JACO_SERVER";
     let (code, message) = match error.kind() {
-        io::ErrorKind::NotFound => (ErrorCode::Unreachable, format!("there is no control socket at {shown}: {start}")),
+        io::ErrorKind::NotFound => (ErrorCode::Unreachable, format!("control socket {shown} does not exist; {start}")),
         io::ErrorKind::ConnectionRefused => {
-            (ErrorCode::Unreachable, format!("nothing listens on the control socket {shown}: {start}"))
+            (ErrorCode::Unreachable, format!("nothing is listening on control socket {shown}; {start}"))
         }
         io::ErrorKind::PermissionDenied => (
             ErrorCode::PermissionDenied,
             format!(
-                "no permission to open the control socket {shown}: be root or a member of group jaco (usermod -aG jaco <user>, then log in again)"
+                "cannot open control socket {shown}: permission denied; run as root or join the group jaco (usermod \
+                 -aG jaco <user>, then log in again)"
             ),
         ),
-        _ => (ErrorCode::Unreachable, format!("the control socket {shown} cannot be opened ({error}): {start}")),
+        _ => (ErrorCode::Unreachable, format!("cannot open control socket {shown}: {error}; {start}")),
     };
     UserError::new(code, message).with("socket", shown).with("reason", error)
 }

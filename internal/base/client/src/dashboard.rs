@@ -27,22 +27,23 @@ impl Client {
     pub async fn ask_dashboard(&self, mut request: Request<Body>) -> Result<Response<Body>, UserError> {
         let address = request.uri().path_and_query().map_or("/", |address| address.as_str());
         let address = format!("{DASHBOARD_PREFIX}{address}").parse();
-        *request.uri_mut() = address.map_err(|_| UserError::new(ErrorCode::Usage, "this is no address of a page"))?;
+        *request.uri_mut() = address.map_err(|_| UserError::new(ErrorCode::Usage, "invalid dashboard URL"))?;
         *request.version_mut() = http::Version::HTTP_2;
         if let Some(authorization) = &self.authorization {
             let value = HeaderValue::from_bytes(authorization.as_bytes());
-            let mut value = value.map_err(|error| UserError::internal("the token cannot be sent", error))?;
+            let mut value = value.map_err(|error| UserError::internal("cannot send the token", error))?;
             value.set_sensitive(true);
             request.headers_mut().insert(header::AUTHORIZATION, value);
         }
         let doubt =
-            if request.method() == http::Method::GET { "" } else { ": the change may or may not have been made" };
+            if request.method() == http::Method::GET { "" } else { ": the change may or may not have been applied" };
         let answer = self.transport.clone().oneshot(request).await.map_err(|error| {
-            UserError::new(ErrorCode::Unreachable, format!("{} does not answer{doubt}", self.endpoint))
+            UserError::new(ErrorCode::Unreachable, format!("no response from {}{doubt}", self.endpoint))
                 .with("reason", error)
         })?;
         if !answer.headers().contains_key(DASHBOARD_HEADER) {
-            let text = "this node runs a release without the dashboard; upgrade it, or ask another with --server";
+            let text = "this node's release does not include the dashboard; upgrade it, or select another node with \
+                        --server";
             return Err(UserError::new(ErrorCode::VersionIncompatible, text));
         }
         Ok(answer)

@@ -44,7 +44,7 @@ pub struct RemoteChoice {
 impl std::fmt::Debug for RemoteChoice {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let RemoteChoice { servers, server_name, token, ca_cert, ca_fingerprint, certificate } = self;
-        f.debug_struct("RemoteChoice")
+        f.debug_struct("RemoteOptions")
             .field("servers", servers)
             .field("server_name", server_name)
             .field("has_token", &token.is_some())
@@ -128,7 +128,8 @@ impl Remote {
             (None, None) => {
                 return Err(UserError::new(
                     ErrorCode::TokenInvalid,
-                    "a remote node wants an operator token: give it with --token-file or JACO_TOKEN, or use a context with a client certificate or a token",
+                    "connecting to a remote node requires an operator token; pass it with --token-file or \
+                     JACO_TOKEN, or use a context with a client certificate or a token",
                 ));
             }
         };
@@ -154,13 +155,14 @@ impl Server {
             return Err(UserError::new(
                 ErrorCode::Usage,
                 format!(
-                    "the server {address:?} is not host:port (the port of the API is 7000 by default; IPv6 is [address]:port)"
+                    "invalid server {address:?}: expected host:port, or [address]:port for IPv6 (the default API \
+                     port is 7000)"
                 ),
             ));
         }
         let name = match name {
-            Some(name) => name.parse().map_err(|error| format!("the server's name (--server-name): {error}")),
-            None => NodeName::of_server(address).map_err(|error| format!("the server {address:?}: {error}")),
+            Some(name) => name.parse().map_err(|error| format!("invalid --server-name: {error}")),
+            None => NodeName::of_server(address).map_err(|error| format!("invalid server {address:?}: {error}")),
         };
         let name = name.map_err(|message| UserError::new(ErrorCode::Usage, message))?;
         Ok(Server { address: address.to_owned(), name })
@@ -184,7 +186,7 @@ fn fingerprint(text: &str) -> Result<Fingerprint, UserError> {
     text.trim().parse().map_err(|error| {
         UserError::new(
             ErrorCode::Usage,
-            format!("the CA fingerprint (--ca-fingerprint or JACO_CA_FINGERPRINT) is not one: {error}"),
+            format!("invalid CA fingerprint (--ca-fingerprint or JACO_CA_FINGERPRINT): {error}"),
         )
     })
 }

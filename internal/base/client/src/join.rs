@@ -34,8 +34,10 @@ pub async fn join(
     deadline: Deadline,
 ) -> Result<(v1::JoinResponse, Certificate), UserError> {
     let unreachable = |reason: String| {
-        let message =
-            format!("{peer} cannot be reached ({reason}): --peer is host:port of a member's API, port 7000 by default");
+        let message = format!(
+            "cannot connect to {peer} ({reason}); --peer must be the host:port of a cluster member's API (default \
+             port 7000)"
+        );
         UserError::new(ErrorCode::Unreachable, message).with("peer", peer)
     };
     let connector = Connector::new(ClientOptions {
@@ -46,15 +48,16 @@ pub async fn join(
     })
     .map_err(|error| unreachable(error.to_string()))?;
     let tcp = tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect(&peer.address)).await;
-    let tcp = tcp.map_err(|_| unreachable(format!("no connection within {CONNECT_TIMEOUT:?}")))?;
+    let tcp = tcp.map_err(|_| unreachable(format!("connection timed out after {CONNECT_TIMEOUT:?}")))?;
     let tcp = tcp.map_err(|error| unreachable(error.to_string()))?;
     let connected = connector.connect(tcp, ExpectedNode::Named(peer.name.clone())).await;
     let stream = connected.map_err(|error| handshake_error(peer, &error).with("peer", peer))?;
-    let authority = stream.authority().cloned().ok_or_else(|| unreachable("it showed no certificate".to_owned()))?;
+    let authority =
+        stream.authority().cloned().ok_or_else(|| unreachable("the peer presented no certificate".to_owned()))?;
     let mut verified = Some(stream);
     let open = tower::service_fn(move |_| {
         let stream = verified.take().map(TokioIo::new);
-        async move { stream.ok_or_else(|| std::io::Error::other("the connection was used already")) }
+        async move { stream.ok_or_else(|| std::io::Error::other("the connection has already been used")) }
     });
     let channel = ChannelEndpoint::from_static("http://node.jaco.internal").connect_with_connector(open).await;
     let channel = channel.map_err(|error| unreachable(error.to_string()))?;
@@ -63,8 +66,8 @@ pub async fn join(
         UserError::new(
             ErrorCode::OutcomeUnknown,
             format!(
-                "no answer from {peer}: joining again with the same token is safe until it expires; --peer needs the \
-                 port of the API, 7000 by default"
+                "no response from {peer}; it is safe to retry with the same token until it expires; check that \
+                 --peer uses the API port (default 7000)"
             ),
         )
         .with("reason", reason)
@@ -76,7 +79,8 @@ pub async fn join(
             Err(match error.code {
                 ErrorCode::Unreachable if requires_certificate(&status) => {
                     let text = format!(
-                        "{peer} is where members talk to each other: --peer is host:port of a member's API, port 7000 by default"
+                        "{peer} is the port for node-to-node traffic; --peer must be the host:port of a cluster \
+                         member's API (default port 7000)"
                     );
                     UserError::new(ErrorCode::Unreachable, text).with("peer", peer)
                 }
@@ -84,7 +88,7 @@ pub async fn join(
                 _ => error,
             })
         }
-        None => Err(lost("the deadline passed".to_owned())),
+        None => Err(lost("deadline exceeded".to_owned())),
     }
 }
 

@@ -63,7 +63,7 @@ impl Flow {
 #[derive(Debug, thiserror::Error)]
 pub enum NodeCallError {
     /// The connection failed, so the node definitely did not receive the request.
-    #[error("{address} cannot be reached: {reason}")]
+    #[error("cannot connect to {address}: {reason}")]
     Unreachable {
         /// The node's address.
         address: String,
@@ -71,7 +71,7 @@ pub enum NodeCallError {
         reason: String,
     },
     /// No response arrived. The node may have received the request.
-    #[error("no answer from {address}: {reason}")]
+    #[error("no response from {address}: {reason}")]
     Lost {
         /// The node's address.
         address: String,
@@ -245,7 +245,8 @@ impl NodeClient {
     ) -> Result<Answers<v1::LogsResponse>, NodeCallError> {
         let connection = self.shared(node, address, Purpose::Logs)?;
         let permit = Arc::clone(&connection.logs).try_acquire_owned().map_err(|_| {
-            let text = format!("this node already reads {LOGS} logs of that host; end some of them first");
+            let text =
+                format!("this node is already streaming {LOGS} logs from that node; close some log streams first");
             NodeCallError::Answered(UserError::new(ErrorCode::RequestTooLarge, text).with("limit", LOGS))
         })?;
         let lines = connection.client().logs(request).await.map_err(|status| failure(address, &status))?;
@@ -317,15 +318,15 @@ fn holding<T: 'static>(held: impl Send + 'static, answers: Streaming<T>) -> Answ
 /// Why connecting to another node failed.
 #[derive(Debug, thiserror::Error)]
 enum OpenError {
-    #[error("no connection within {CONNECT_TIMEOUT:?}")]
+    #[error("connection timed out after {CONNECT_TIMEOUT:?}")]
     Late,
     #[error("{0}")]
     Tcp(#[source] std::io::Error),
     #[error("{0}")]
     Tls(#[from] jaco_identity::ConnectError),
-    #[error("node {0} answered with a key that its record does not have")]
+    #[error("node {0} presented a key that does not match its node record")]
     OtherKey(NodeId),
-    #[error("the daemon is stopping")]
+    #[error("the daemon is shutting down")]
     Closed,
 }
 
@@ -372,7 +373,7 @@ async fn within<T>(
         Ok(Ok(answer)) => Ok(answer.into_inner()),
         Ok(Err(status)) => Err(failure(address, &status)),
         Err(_elapsed) => {
-            Err(NodeCallError::Lost { address: address.to_owned(), reason: format!("none within {deadline:?}") })
+            Err(NodeCallError::Lost { address: address.to_owned(), reason: format!("timed out after {deadline:?}") })
         }
     }
 }
@@ -388,7 +389,8 @@ fn failure(address: &str, status: &Status) -> NodeCallError {
         cause = error.source();
     }
     if status.details().is_empty() && status.code() == tonic::Code::Unimplemented {
-        let text = format!("the node at {address} runs an older jacod that does not know this call: upgrade it first");
+        let text =
+            format!("the node at {address} runs an older jacod that does not support this call; upgrade it first");
         return NodeCallError::Answered(UserError::new(ErrorCode::VersionIncompatible, text));
     }
     if status.details().is_empty() {

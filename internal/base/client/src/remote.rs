@@ -36,7 +36,7 @@ pub(crate) async fn connect(remote: &Remote) -> Result<(Channel, Option<Authoriz
     let (credential, authorization) = match &remote.login {
         Login::Token(token) => {
             let header = Authorization::try_from(format!("Bearer {}", token.reveal().as_str()));
-            let mut header = header.map_err(|error| UserError::internal("the token cannot be sent", error))?;
+            let mut header = header.map_err(|error| UserError::internal("cannot send the token", error))?;
             header.set_sensitive(true);
             (None, Some(header))
         }
@@ -77,7 +77,11 @@ fn explain(remote: &Remote, error: &tonic::transport::Error) -> UserError {
         }
         cause = inner.source();
     }
-    UserError::new(ErrorCode::Unreachable, format!("{remote} did not answer as jacod does")).with("reason", error)
+    UserError::new(
+        ErrorCode::Unreachable,
+        format!("unexpected response from {remote}; check that it is jacod's API address"),
+    )
+    .with("reason", error)
 }
 
 /// Opens connections to the first server that responds.
@@ -100,8 +104,10 @@ impl Dialer {
         let all = failures.iter().map(|error| error.message.as_str()).collect::<Vec<_>>().join("; ");
         match failures.pop() {
             Some(only) if failures.is_empty() => Err(only),
-            Some(_) | None => Err(UserError::new(ErrorCode::Unreachable, format!("no server answers: {all}"))
-                .with("servers", self.servers.iter().map(Server::to_string).collect::<Vec<_>>().join(","))),
+            Some(_) | None => {
+                Err(UserError::new(ErrorCode::Unreachable, format!("cannot connect to any server: {all}"))
+                    .with("servers", self.servers.iter().map(Server::to_string).collect::<Vec<_>>().join(",")))
+            }
         }
     }
 
@@ -109,12 +115,12 @@ impl Dialer {
     /// besides the token.
     async fn dial_server(&self, server: &Server) -> Result<TlsStream<TcpStream>, UserError> {
         let unreachable = |reason: String| {
-            UserError::new(ErrorCode::Unreachable, format!("{server} cannot be reached ({reason})"))
+            UserError::new(ErrorCode::Unreachable, format!("cannot connect to {server} ({reason})"))
                 .with("server", server)
         };
         let stream = tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect(&server.address)).await;
         let stream = stream
-            .map_err(|_| unreachable(format!("no connection within {}s", CONNECT_TIMEOUT.as_secs())))?
+            .map_err(|_| unreachable(format!("connection timed out after {}s", CONNECT_TIMEOUT.as_secs())))?
             .map_err(|error| unreachable(error.to_string()))?;
         stream.set_nodelay(true).map_err(|error| unreachable(error.to_string()))?;
         let connected = self.connector.connect(stream, ExpectedNode::Named(server.name.clone())).await;
@@ -129,16 +135,18 @@ pub(crate) fn handshake_error(server: &Server, error: &ConnectError) -> UserErro
     if let ConnectError::Refused(Refusal::OtherName { expected, found }) = error {
         let found = found.join(", ");
         let message = format!(
-            "{server} answers with a certificate for {found}, and not for {expected}; nothing secret was sent. If it is the node that you mean, name it with --server-name, or add {expected} to public_names in its jacod.yaml"
+            "{server} presented a certificate for {found}, not {expected}; no secrets were sent. If this is the \
+             right node, pass its name with --server-name, or add {expected} to public_names in its jacod.yaml"
         );
         return UserError { message, ..inner }.with("expected", expected).with("presented", found);
     }
     let message = match error {
         ConnectError::Io(_) => format!(
-            "{server} closed the connection at once: jacod there belongs to no cluster yet (`jaco cluster status` on that machine shows it), or this is not the port of its API, 7000 by default"
+            "{server} closed the connection immediately: either that node has not joined a cluster yet (run `jaco \
+             cluster status` on it to check), or this is not its API port (default 7000)"
         ),
         ConnectError::Protocol { .. } | ConnectError::Timeout { .. } => {
-            format!("{server}: {}: is this the port of jacod's API, 7000 by default?", inner.message)
+            format!("{server}: {}; check that this is jacod's API port (default 7000)", inner.message)
         }
         ConnectError::FingerprintMismatch { .. } | ConnectError::Refused(_) => format!("{server}: {}", inner.message),
     };
@@ -155,8 +163,8 @@ async fn trust(trust: &RemoteTrust) -> Result<(Trust, Option<Certificate>), User
         UserError::new(
             ErrorCode::Usage,
             format!(
-                "the cluster's CA certificate cannot be read from {:?} ({reason}): name its file with --ca-cert or \
-                 JACO_CA_CERT, or its fingerprint with --ca-fingerprint; no connection is made unverified",
+                "cannot read the cluster CA certificate from {:?} ({reason}); it is required to verify the server, \
+                 so pass its path with --ca-cert or JACO_CA_CERT, or its fingerprint with --ca-fingerprint",
                 path.display().to_string()
             ),
         )
@@ -169,7 +177,7 @@ async fn trust(trust: &RemoteTrust) -> Result<(Trust, Option<Certificate>), User
         return Err(UserError::new(
             ErrorCode::CaFingerprintMismatch,
             format!(
-                "the CA certificate in {} has the fingerprint {found}, and {expected} is expected; nothing was sent",
+                "the CA certificate in {} has fingerprint {found}, expected {expected}; nothing was sent",
                 path.display()
             ),
         )
@@ -182,7 +190,7 @@ async fn trust(trust: &RemoteTrust) -> Result<(Trust, Option<Certificate>), User
 /// Reads a client certificate and its key.
 async fn credential(certificate: &Path, key: &Path, authority: Option<&Certificate>) -> Result<Credential, UserError> {
     let unusable = |path: &Path, reason: String| {
-        UserError::new(ErrorCode::Usage, format!("the client certificate cannot be used: {}: {reason}", path.display()))
+        UserError::new(ErrorCode::Usage, format!("cannot use the client certificate: {}: {reason}", path.display()))
             .with("path", path.display())
     };
     let text =

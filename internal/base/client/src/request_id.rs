@@ -12,7 +12,7 @@ impl Client {
         let status = self.cluster_status(ClusterStatusRequest {}, deadline).await?;
         let mut token = vec![0; 16];
         getrandom::fill(&mut token)
-            .map_err(|error| UserError::internal("the system has no random numbers for a request id", error))?;
+            .map_err(|error| UserError::internal("cannot generate a random request ID", error))?;
         Ok(RequestId { base_index: status.raft_index, token })
     }
 }

@@ -13,7 +13,7 @@ pub use jaco_identity::{LoginCode, OperatorToken, RecoveryKey};
 /// # Errors
 /// `internal` if the system random number generator fails.
 pub fn new_token() -> Result<OperatorToken, UserError> {
-    OperatorToken::generate().map_err(|error| UserError::internal("no token can be made", error))
+    OperatorToken::generate().map_err(|error| UserError::internal("cannot generate a token", error))
 }
 
 /// Generates a code for a dashboard login link.
@@ -21,7 +21,7 @@ pub fn new_token() -> Result<OperatorToken, UserError> {
 /// # Errors
 /// `internal` if the system random number generator fails.
 pub fn new_login_code() -> Result<LoginCode, UserError> {
-    LoginCode::generate().map_err(|error| UserError::internal("no code can be made", error))
+    LoginCode::generate().map_err(|error| UserError::internal("cannot generate a login code", error))
 }
 
 /// Generates a recovery key.
@@ -29,7 +29,7 @@ pub fn new_login_code() -> Result<LoginCode, UserError> {
 /// # Errors
 /// `internal` if the system random number generator fails.
 pub fn new_recovery_key() -> Result<RecoveryKey, UserError> {
-    RecoveryKey::generate().map_err(|error| UserError::internal("no recovery key can be made", error))
+    RecoveryKey::generate().map_err(|error| UserError::internal("cannot generate a recovery key", error))
 }
 
 /// Formats a join token as `<secret>.<cluster CA fingerprint>`.
@@ -38,7 +38,10 @@ pub fn new_recovery_key() -> Result<RecoveryKey, UserError> {
 /// `version_incompatible` if the daemon's fingerprint is invalid.
 pub fn join_token(secret: &OperatorToken, fingerprint: &str) -> Result<String, UserError> {
     let fingerprint: Fingerprint = fingerprint.parse().map_err(|error| {
-        UserError::new(ErrorCode::VersionIncompatible, format!("the daemon's CA fingerprint is not one: {error}"))
+        UserError::new(
+            ErrorCode::VersionIncompatible,
+            format!("the daemon returned an invalid CA fingerprint: {error}"),
+        )
     })?;
     Ok(format!("{}.{fingerprint}", secret.reveal().as_str()))
 }
@@ -80,7 +83,7 @@ impl PendingCertificate {
     /// `internal` if either cannot be generated.
     pub fn new() -> Result<PendingCertificate, UserError> {
         let failed =
-            |error: jaco_identity::KeyError| UserError::internal("no client certificate can be asked for", error);
+            |error: jaco_identity::KeyError| UserError::internal("cannot create a certificate signing request", error);
         let key = PrivateKey::generate().map_err(failed)?;
         let request = CertificateRequest::new(&key, &RequestNames::default()).map_err(failed)?;
         Ok(PendingCertificate { key, request })

@@ -82,8 +82,8 @@ impl Reply {
     /// Describes the status without quoting the server, such as `the server returned 404 Not Found`.
     pub fn status_text(&self) -> String {
         let name = self.status.canonical_reason().map(|name| format!(" {name}")).unwrap_or_default();
-        let redirect = if self.status.is_redirection() { ", and redirects are not followed" } else { "" };
-        format!("it answers {}{name}{redirect}", self.status.as_u16())
+        let redirect = if self.status.is_redirection() { " (redirects are not followed)" } else { "" };
+        format!("the server returned {}{name}{redirect}", self.status.as_u16())
     }
 }
 

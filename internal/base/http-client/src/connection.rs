@@ -18,19 +18,19 @@ const MAX_URL_BYTES: usize = 2048;
 /// Parses a URL that has a host and one of these schemes. Errors do not quote the input.
 pub fn parse_url(text: &str, schemes: [&str; 2]) -> Result<Url, String> {
     if text.len() > MAX_URL_BYTES {
-        return Err(format!("the URL has more than {MAX_URL_BYTES} bytes"));
+        return Err(format!("the URL is longer than {MAX_URL_BYTES} bytes"));
     }
     // The parser strips line breaks, which would concatenate two URLs.
     if text.contains(|letter: char| letter.is_whitespace() || letter.is_control()) {
-        return Err("the URL has a space or a line break; write a space as %20".to_owned());
+        return Err("the URL contains a space or a line break; encode spaces as %20".to_owned());
     }
     if !schemes.iter().any(|scheme| text.starts_with(&format!("{scheme}://"))) {
-        return Err(format!("the URL must begin with {}:// or {}://", schemes[0], schemes[1]));
+        return Err(format!("the URL must start with {}:// or {}://", schemes[0], schemes[1]));
     }
-    let advice = "in a password write / as %2F, ? as %3F and # as %23";
-    let url = Url::parse(text).map_err(|error| format!("the URL cannot be read ({error}); {advice}"))?;
+    let advice = "in a password, encode / as %2F, ? as %3F and # as %23";
+    let url = Url::parse(text).map_err(|error| format!("invalid URL ({error}); {advice}"))?;
     if url.fragment().is_some() {
-        return Err(format!("the URL has a #; {advice}"));
+        return Err(format!("the URL contains a #; {advice}"));
     }
     if url.host_str().is_none_or(str::is_empty) {
         return Err("the URL has no host".to_owned());
@@ -70,7 +70,7 @@ pub async fn connect(url: &Url) -> io::Result<TcpStream> {
     let stream = tcp.oneshot(socket_uri(url, "http")?).await.map_err(|error| {
         let source = std::error::Error::source(&error).and_then(|source| source.downcast_ref::<io::Error>());
         if source.is_some_and(|source| source.kind() == io::ErrorKind::TimedOut) {
-            return io::Error::other(format!("no connection within {} s", CONNECT_TIMEOUT.as_secs()));
+            return io::Error::other(format!("connection timed out after {} s", CONNECT_TIMEOUT.as_secs()));
         }
         io::Error::other(error)
     });
@@ -91,6 +91,6 @@ pub(crate) async fn connect_in_turn(url: &Url, limit: Duration) -> io::Result<Tc
 
 /// Fails with `TimedOut` if `work` takes longer than `limit`.
 pub async fn within<T>(limit: Duration, work: impl Future<Output = io::Result<T>>) -> io::Result<T> {
-    let late = |_| Err(io::Error::new(io::ErrorKind::TimedOut, format!("no answer for {} s", limit.as_secs())));
+    let late = |_| Err(io::Error::new(io::ErrorKind::TimedOut, format!("no response within {} s", limit.as_secs())));
     timeout(limit, work).await.unwrap_or_else(late)
 }

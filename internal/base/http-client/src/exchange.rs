@@ -126,7 +126,8 @@ impl Response {
 
     /// Reads the complete body. More than `limit` bytes are `FileTooLarge`.
     pub async fn read(&mut self, limit: usize) -> io::Result<Bytes> {
-        let too_large = || io::Error::new(io::ErrorKind::FileTooLarge, format!("the answer has over {limit} bytes"));
+        let too_large =
+            || io::Error::new(io::ErrorKind::FileTooLarge, format!("the response is larger than {limit} bytes"));
         if self.size.is_some_and(|size| size > limit as u64) {
             return Err(too_large());
         }

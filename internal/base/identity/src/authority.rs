@@ -73,31 +73,31 @@ pub struct OperatorGrant {
 #[derive(Debug, thiserror::Error)]
 pub enum AuthorityError {
     /// The cluster ID is not valid in a certificate.
-    #[error("the cluster id {given:?} is not 1 to 64 letters, digits and hyphens")]
+    #[error("invalid cluster ID {given:?}: expected 1 to 64 letters, digits or hyphens")]
     ClusterId {
         /// The cluster ID, truncated to 80 characters.
         given: String,
     },
     /// The clock is too far in the future for a certificate.
-    #[error("the system clock is wrong: it says {now_ms} ms since 1970")]
+    #[error("the system clock is wrong: it reads {now_ms} ms since 1970")]
     Clock {
         /// The time that the clock reported.
         now_ms: u64,
     },
     /// The private key is not valid.
-    #[error("the authority's key cannot be used")]
+    #[error("invalid CA key")]
     Key(#[from] KeyError),
     /// The certificate is not valid.
-    #[error("the authority's certificate cannot be read")]
+    #[error("invalid CA certificate")]
     Certificate(#[from] CertificateError),
     /// The certificate is not a CA certificate, or does not match the key.
-    #[error("the authority's certificate and key do not belong together")]
+    #[error("the CA certificate does not match the CA key")]
     Mismatch,
     /// The random number generator failed.
     #[error(transparent)]
     Random(#[from] RandomError),
     /// The certificate library returned an error.
-    #[error("the authority's certificate could not be made: {reason}")]
+    #[error("cannot create the CA certificate: {reason}")]
     Library {
         /// The library's error message.
         reason: String,
@@ -111,25 +111,25 @@ pub enum SignError {
     #[error(transparent)]
     Request(#[from] RequestError),
     /// The validity is zero or longer than a year.
-    #[error("a certificate is valid for at most 365 days, and for more than no time; {asked:?} was asked for")]
+    #[error("certificate validity must be greater than zero and at most 365 days, got {asked:?}")]
     Validity {
         /// The requested validity.
         asked: Duration,
     },
     /// Too many names or addresses.
-    #[error("a node's certificate has at most {MAX_ADDRESSES} names and {MAX_ADDRESSES} addresses; {found} were given")]
+    #[error("a node certificate can have at most {MAX_ADDRESSES} names and {MAX_ADDRESSES} addresses, got {found}")]
     Addresses {
         /// The larger of the two counts.
         found: usize,
     },
     /// The CA is outside its validity period, or the clock is wrong.
-    #[error("the cluster's certificate authority is not valid at this time: check the clock of this node")]
+    #[error("the cluster CA has expired or is not yet valid; check this node's clock")]
     AuthorityNotValid,
     /// The random number generator failed.
     #[error(transparent)]
     Random(#[from] RandomError),
     /// The certificate library returned an error.
-    #[error("the certificate could not be made: {reason}")]
+    #[error("cannot create the certificate: {reason}")]
     Library {
         /// The library's error message.
         reason: String,

@@ -37,13 +37,13 @@ pub struct Facts {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CertificateError {
     /// The input is not valid PEM or DER, is too large, or has trailing bytes.
-    #[error("it is not a certificate: {reason}")]
+    #[error("malformed certificate: {reason}")]
     Malformed {
         /// What is wrong.
         reason: String,
     },
     /// The certificate was not issued by a JACO cluster.
-    #[error("it is a certificate that no JACO cluster issued: {reason}")]
+    #[error("certificate was not issued by a JACO cluster: {reason}")]
     Foreign {
         /// What is missing or wrong.
         reason: String,
@@ -79,7 +79,7 @@ impl Certificate {
         let all = CertificateDer::pem_slice_iter(text.as_bytes())
             .map(|der| Certificate::from_der(&der.map_err(|error| malformed(error.to_string()))?))
             .collect::<Result<Vec<_>, _>>()?;
-        if all.is_empty() { Err(malformed("there is none in the text".to_owned())) } else { Ok(all) }
+        if all.is_empty() { Err(malformed("no certificate found in the PEM text".to_owned())) } else { Ok(all) }
     }
 
     /// Returns the DER encoding.
@@ -109,18 +109,18 @@ impl Certificate {
 
 impl fmt::Debug for Certificate {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Certificate").field("facts", &self.facts).finish_non_exhaustive()
+        f.debug_struct("Certificate").field("info", &self.facts).finish_non_exhaustive()
     }
 }
 
 fn read(der: &[u8]) -> Result<Facts, CertificateError> {
     let malformed = |reason: String| CertificateError::Malformed { reason };
     if der.len() > MAX_BYTES {
-        return Err(malformed(format!("it has {} bytes, more than {MAX_BYTES}", der.len())));
+        return Err(malformed(format!("{} bytes exceeds the limit of {MAX_BYTES}", der.len())));
     }
     let (rest, certificate) = X509Certificate::from_der(der).map_err(|error| malformed(error.to_string()))?;
     if !rest.is_empty() {
-        return Err(malformed(format!("{} bytes follow it", rest.len())));
+        return Err(malformed(format!("{} trailing bytes", rest.len())));
     }
     let validity = certificate.validity();
     Ok(Facts {
@@ -166,15 +166,15 @@ fn subject_of(certificate: &X509Certificate<'_>) -> Result<Subject, CertificateE
     let names = certificate
         .subject_alternative_name()
         .map_err(|error| CertificateError::Malformed { reason: error.to_string() })?
-        .ok_or_else(|| foreign("it has no alternative names".to_owned()))?;
+        .ok_or_else(|| foreign("no subject alternative names".to_owned()))?;
     let mut uris = names.value.general_names.iter().filter_map(|name| match name {
         GeneralName::URI(uri) => Some(*uri),
         _ => None,
     });
     match (uris.next(), uris.next()) {
         (Some(uri), None) => uri.parse().map_err(|error: crate::InvalidSubject| foreign(error.to_string())),
-        (None, _) => Err(foreign("it has no URI among its names".to_owned())),
-        (Some(_), Some(_)) => Err(foreign("it has more than one URI among its names".to_owned())),
+        (None, _) => Err(foreign("no URI in the subject alternative names".to_owned())),
+        (Some(_), Some(_)) => Err(foreign("more than one URI in the subject alternative names".to_owned())),
     }
 }
 

@@ -40,7 +40,7 @@ const JOIN_FORMAT: u32 = 1;
 #[derive(Debug, thiserror::Error)]
 pub enum FileError {
     /// An I/O or permission error.
-    #[error("cannot use {}", path.display())]
+    #[error("cannot access {}", path.display())]
     Io {
         /// The file.
         path: PathBuf,
@@ -48,7 +48,7 @@ pub enum FileError {
         source: io::Error,
     },
     /// The content is invalid, or does not belong in this file.
-    #[error("{} is damaged: {reason}; nothing was changed: restore the file, or let this node join anew", path.display())]
+    #[error("{} is corrupt: {reason}; nothing was changed; restore the file, or rejoin this node to the cluster", path.display())]
     Damaged {
         /// The file.
         path: PathBuf,
@@ -56,13 +56,14 @@ pub enum FileError {
         reason: String,
     },
     /// No private key matches the certificate.
-    #[error("{} belongs to none of the keys beside it; nothing was changed: restore the key, or let this node join anew", path.display())]
+    #[error("{} does not match any key in its directory; nothing was changed; restore the key, or \
+             rejoin this node to the cluster", path.display())]
     KeyMissing {
         /// The certificate.
         path: PathBuf,
     },
     /// Key generation failed.
-    #[error("a key for {} could not be made: {reason}", path.display())]
+    #[error("cannot generate a key for {}: {reason}", path.display())]
     Key {
         /// The key file.
         path: PathBuf,
@@ -200,7 +201,7 @@ impl NodeDirectory {
             self.check_subjects(&certificate, authority)?;
         }
         let trusted = LiveAuthorities::new(&authorities).map_err(|error| self.damaged(AUTHORITY, error.to_string()))?;
-        let not_signed = || self.damaged(AUTHORITY, format!("no authority in it has signed {CERTIFICATE}"));
+        let not_signed = || self.damaged(AUTHORITY, format!("none of its CAs signed {CERTIFICATE}"));
         let authority = trusted.issuer(&certificate).ok_or_else(not_signed)?;
         let public_key = certificate.facts().public_key;
         if let Some(key) = self.read_key(KEY)?.filter(|key| key.public_key() == public_key) {
@@ -219,10 +220,10 @@ impl NodeDirectory {
         let node = &certificate.facts().subject;
         let root = &authority.facts().subject;
         if !matches!(node, Subject::Node { .. }) || node.cluster_id() != root.cluster_id() {
-            return Err(self.damaged(CERTIFICATE, format!("it is a certificate of {node}")));
+            return Err(self.damaged(CERTIFICATE, format!("unexpected certificate subject {node}")));
         }
         if !matches!(root, Subject::Authority { .. }) {
-            return Err(self.damaged(AUTHORITY, format!("it is a certificate of {root}")));
+            return Err(self.damaged(AUTHORITY, format!("unexpected certificate subject {root}")));
         }
         Ok(())
     }
@@ -241,7 +242,10 @@ impl NodeDirectory {
         let damaged = |reason: String| self.damaged(JOIN, reason);
         let stored: StoredFormat = serde_json::from_slice(&bytes).map_err(|error| damaged(error.to_string()))?;
         if stored.format != JOIN_FORMAT {
-            return Err(damaged(format!("it has format {}, and this version reads {JOIN_FORMAT}", stored.format)));
+            return Err(damaged(format!(
+                "unsupported format {} (this version reads format {JOIN_FORMAT})",
+                stored.format
+            )));
         }
         let record: JoinRecord = serde_json::from_slice(&bytes).map_err(|error| damaged(error.to_string()))?;
         record.ca_fingerprint.parse::<Fingerprint>().map_err(|error| damaged(format!("ca_fingerprint: {error}")))?;
@@ -251,7 +255,7 @@ impl NodeDirectory {
     /// Returns the node's key-encryption key, generating it on first use. It never leaves this directory.
     pub fn seal_key(&self) -> Result<SealSecretKey, FileError> {
         if let Some(bytes) = self.read(SEAL_KEY)? {
-            let text = std::str::from_utf8(&bytes).map_err(|_| self.damaged(SEAL_KEY, "it is not text".to_owned()))?;
+            let text = std::str::from_utf8(&bytes).map_err(|_| self.damaged(SEAL_KEY, "not valid UTF-8".to_owned()))?;
             return SealSecretKey::from_file_text(text).map_err(|error| self.damaged(SEAL_KEY, error.to_string()));
         }
         let path = self.path.join(SEAL_KEY);
@@ -280,21 +284,21 @@ impl NodeDirectory {
 
     fn read_certificate(&self, name: &str) -> Result<Option<Certificate>, FileError> {
         let Some(bytes) = self.read(name)? else { return Ok(None) };
-        let text = std::str::from_utf8(&bytes).map_err(|_| self.damaged(name, "it is not text".to_owned()))?;
+        let text = std::str::from_utf8(&bytes).map_err(|_| self.damaged(name, "not valid UTF-8".to_owned()))?;
         let read = Certificate::from_pem(text);
         read.map(Some).map_err(|error: CertificateError| self.damaged(name, error.to_string()))
     }
 
     fn read_authorities(&self) -> Result<Option<Vec<Certificate>>, FileError> {
         let Some(bytes) = self.read(AUTHORITY)? else { return Ok(None) };
-        let text = std::str::from_utf8(&bytes).map_err(|_| self.damaged(AUTHORITY, "it is not text".to_owned()))?;
+        let text = std::str::from_utf8(&bytes).map_err(|_| self.damaged(AUTHORITY, "not valid UTF-8".to_owned()))?;
         let read = Certificate::all_from_pem(text);
         read.map(Some).map_err(|error: CertificateError| self.damaged(AUTHORITY, error.to_string()))
     }
 
     fn read_key(&self, name: &str) -> Result<Option<PrivateKey>, FileError> {
         let Some(bytes) = self.read(name)? else { return Ok(None) };
-        let text = std::str::from_utf8(&bytes).map_err(|_| self.damaged(name, "it is not text".to_owned()))?;
+        let text = std::str::from_utf8(&bytes).map_err(|_| self.damaged(name, "not valid UTF-8".to_owned()))?;
         PrivateKey::from_pem(text).map(Some).map_err(|error: KeyError| self.damaged(name, error.to_string()))
     }
 

@@ -6,7 +6,7 @@ use zeroize::Zeroizing;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidHex {
     /// The length is wrong.
-    #[error("it has {found} characters, and {expected} hexadecimal digits are expected")]
+    #[error("expected {expected} hexadecimal digits, got {found} characters")]
     Length {
         /// The expected number of digits.
         expected: usize,

@@ -18,10 +18,10 @@ use crate::hash::PublicKeyHash;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum KeyError {
     /// The input is not a PEM-encoded PKCS #8 private key.
-    #[error("it is not a private key in PKCS #8 PEM form")]
+    #[error("not a PEM-encoded PKCS #8 private key")]
     Malformed,
     /// The key is corrupt, or the certificate library does not support its type.
-    #[error("the private key cannot be used: {reason}")]
+    #[error("cannot use the private key: {reason}")]
     Unusable {
         /// The library's error message. Never includes the key.
         reason: String,

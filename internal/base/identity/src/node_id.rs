@@ -14,7 +14,7 @@ use crate::replace;
 #[derive(Debug, thiserror::Error)]
 pub enum NodeIdError {
     /// The file cannot be read or written.
-    #[error("the node's identity {path} cannot be read or made")]
+    #[error("cannot read or create the node ID file {path}")]
     Io {
         /// The file.
         path: PathBuf,
@@ -24,7 +24,8 @@ pub enum NodeIdError {
     },
     /// The file does not contain a node ID.
     #[error(
-        "{path} does not hold a node id; nothing was changed: restore the file, or move the data directory away and join anew"
+        "{path} does not contain a valid node ID; nothing was changed; restore the file, or move the data directory \
+         aside and rejoin the cluster"
     )]
     Damaged {
         /// The file.

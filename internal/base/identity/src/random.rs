@@ -4,7 +4,7 @@ use zeroize::Zeroizing;
 
 /// The kernel's random number generator failed.
 #[derive(Debug, thiserror::Error)]
-#[error("the system gave no random bytes: {reason}")]
+#[error("cannot get random bytes from the system: {reason}")]
 pub struct RandomError {
     reason: String,
 }

@@ -33,24 +33,25 @@ pub struct RequestNames {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RequestError {
     /// The input is not a CSR, or is too large.
-    #[error("the certificate request cannot be read: {reason}")]
+    #[error("malformed certificate signing request: {reason}")]
     Malformed {
         /// What is wrong.
         reason: String,
     },
     /// The CSR was not signed with its own key.
-    #[error("the certificate request was not signed by the key that it names")]
+    #[error("the signature of the certificate signing request does not match its public key")]
     NotProven,
     /// The CSR contains a name or address that does not belong to the caller.
     #[error(
-        "the certificate request names {name}, which is not the caller: it may name the caller's own host name and addresses only"
+        "the certificate signing request contains {name}, but may contain only the caller's own hostname and \
+         addresses"
     )]
     OtherName {
         /// The disallowed name.
         name: String,
     },
     /// The CSR requests privileges that are never granted.
-    #[error("the certificate request asks for {what}, which is never given")]
+    #[error("the certificate signing request asks for {what}, which is not allowed")]
     Rights {
         /// The requested privileges.
         what: &'static str,
@@ -83,19 +84,20 @@ impl CertificateRequest {
         }
         params.subject_alt_names = alternative_names(names).map_err(unusable)?;
         let request = params.serialize_request(&key.pair()?).map_err(unusable)?;
-        CertificateRequest::from_der(request.der())
-            .map_err(|error| KeyError::Unusable { reason: format!("its own request is not accepted: {error}") })
+        CertificateRequest::from_der(request.der()).map_err(|error| KeyError::Unusable {
+            reason: format!("the generated certificate signing request is invalid: {error}"),
+        })
     }
 
     /// Parses a DER-encoded CSR and verifies its signature.
     pub fn from_der(der: &[u8]) -> Result<CertificateRequest, RequestError> {
         let malformed = |reason: String| RequestError::Malformed { reason };
         if der.len() > MAX_BYTES {
-            return Err(malformed(format!("it has {} bytes, more than {MAX_BYTES}", der.len())));
+            return Err(malformed(format!("{} bytes exceeds the limit of {MAX_BYTES}", der.len())));
         }
         let (rest, raw) = X509CertificationRequest::from_der(der).map_err(|error| malformed(error.to_string()))?;
         if !rest.is_empty() {
-            return Err(malformed(format!("{} bytes follow it", rest.len())));
+            return Err(malformed(format!("{} trailing bytes", rest.len())));
         }
         let parsed = CertificateSigningRequestParams::from_der(&der.into()).map_err(|error| match error {
             rcgen::Error::InvalidCertificationRequestSignature => RequestError::NotProven,
@@ -105,7 +107,7 @@ impl CertificateRequest {
         // The library infers the key type from the signature algorithm. If the two differ, it would issue a certificate
         // for a different key than the one that signed the CSR.
         if parsed.public_key.subject_public_key_info() != key {
-            return Err(malformed("its key and its signature are of different kinds".to_owned()));
+            return Err(malformed("the key type does not match the signature algorithm".to_owned()));
         }
         Ok(CertificateRequest { der: der.to_vec(), public_key: PublicKeyHash::of_der(key), parsed })
     }
@@ -129,7 +131,7 @@ impl CertificateRequest {
     pub fn check(&self, caller: &RequestNames) -> Result<(), RequestError> {
         let params = &self.parsed.params;
         if matches!(params.is_ca, IsCa::Ca(_)) {
-            return Err(RequestError::Rights { what: "the rights of an authority" });
+            return Err(RequestError::Rights { what: "CA privileges" });
         }
         let own = |name: &str| {
             let mut names = caller.hostname.iter().chain(&caller.names);

@@ -44,7 +44,7 @@ pub enum Subject {
 
 /// The input is not a valid subject URI.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{given:?} is not the name of an authority, a node or an operator")]
+#[error("{given:?} does not identify a CA, a node or an operator")]
 pub struct InvalidSubject {
     /// The input, truncated to 200 characters.
     pub given: String,

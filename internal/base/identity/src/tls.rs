@@ -58,13 +58,13 @@ const ALPN: &[u8] = b"h2";
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ConfigError {
     /// The supposed CA certificate belongs to a node or an operator.
-    #[error("the certificate of {subject} cannot be trusted as that of a cluster's authority")]
+    #[error("the certificate of {subject} is not a cluster CA certificate")]
     NotAnAuthority {
         /// The certificate's subject.
         subject: String,
     },
     /// The TLS library returned an error.
-    #[error("the TLS configuration cannot be made: {reason}")]
+    #[error("cannot build the TLS configuration: {reason}")]
     Library {
         /// The library's error message.
         reason: String,

@@ -52,7 +52,7 @@ impl FromStr for TokenHash {
 
 /// The input is not a valid bearer token. The error never includes the input.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("the token is not valid: {0}")]
+#[error("invalid token: {0}")]
 pub struct InvalidToken(#[from] pub InvalidHex);
 
 impl InvalidToken {
@@ -125,13 +125,13 @@ impl fmt::Debug for JoinSecret {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidJoinToken {
     /// The input does not contain exactly one dot.
-    #[error("the join token has not the form <secret>.<CA fingerprint>: copy it whole")]
+    #[error("invalid join token: expected <secret>.<CA fingerprint>; copy the entire token")]
     Form,
     /// The part before the dot is not valid.
-    #[error("the secret of the join token, before the dot, is not valid: {0}; copy the token whole")]
+    #[error("invalid secret in the join token (before the dot): {0}; copy the entire token")]
     Secret(InvalidHex),
     /// The part after the dot is not valid.
-    #[error("the CA fingerprint of the join token, after the dot, is not valid: {0}; copy the token whole")]
+    #[error("invalid CA fingerprint in the join token (after the dot): {0}; copy the entire token")]
     Fingerprint(InvalidHex),
 }
 

@@ -69,7 +69,10 @@ pub struct WebFacts {
 
 pub(crate) fn read_chain(text: &str) -> Result<Vec<CertificateDer<'static>>, WebError> {
     if text.len() > MAX_CHAIN_BYTES {
-        return Err(WebError(format!("the chain has {} bytes, and the limit is {MAX_CHAIN_BYTES}", text.len())));
+        return Err(WebError(format!(
+            "the certificate chain is {} bytes, which exceeds the limit of {MAX_CHAIN_BYTES}",
+            text.len()
+        )));
     }
     let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(text.as_bytes()).collect();
     chain.ok().filter(|chain| !chain.is_empty()).ok_or_else(no_certificate)
@@ -83,13 +86,13 @@ pub(crate) fn certified_key(certificate: &WebCertificate) -> Result<CertifiedKey
     let chain = read_chain(&certificate.chain)?;
     let key = PrivateKeyDer::from_pem_slice(certificate.key.reveal().as_bytes()).map_err(|_| {
         WebError::of(
-            "there is no private key in PEM form; name its file after that of the certificate; `openssl pkey` removes \
-             a passphrase",
+            "no PEM private key found; pass the key file after the certificate file, and remove any passphrase with \
+             `openssl pkey`",
         )
     })?;
     CertifiedKey::from_der(chain, key, &provider()).map_err(|error| match error {
         rustls::Error::InconsistentKeys(_) => {
-            WebError::of("the key does not belong to the first certificate of the chain")
+            WebError::of("the private key does not match the first certificate in the chain")
         }
         other => WebError::of(other),
     })
@@ -97,7 +100,7 @@ pub(crate) fn certified_key(certificate: &WebCertificate) -> Result<CertifiedKey
 
 fn no_certificate() -> WebError {
     WebError::of(
-        "there is no certificate in PEM form (-----BEGIN CERTIFICATE-----); its file comes before that of the key",
+        "no PEM certificate (-----BEGIN CERTIFICATE-----) found; pass the certificate file before the key file",
     )
 }
 
@@ -138,7 +141,9 @@ impl WebCertificate {
             && !rest.is_empty()
             && !rest.iter().any(|other| other.subject().to_string() == first.issuer().to_string())
         {
-            return Err(WebError::of("none of the certificates after the first one is its issuer"));
+            return Err(WebError::of(
+                "the chain's intermediate certificates do not include the issuer of the first certificate",
+            ));
         }
         WebFacts::read(&self.chain)
     }
@@ -192,7 +197,7 @@ impl WebCertificate {
 }
 
 fn key_pair(key: &SecretText) -> Result<KeyPair, WebError> {
-    KeyPair::from_pem(key.reveal()).map_err(|_| WebError::of("a stored private key cannot be read"))
+    KeyPair::from_pem(key.reveal()).map_err(|_| WebError::of("cannot parse a stored private key"))
 }
 
 fn with_new_key(

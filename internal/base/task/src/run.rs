@@ -216,7 +216,7 @@ pub(crate) async fn run_loop(
                 continue;
             }
             Err(text) if shutdown.is_cancelled() => {
-                tracing::debug!(task = %spec.name, error = %text, "last pass failed while stopping");
+                tracing::debug!(task = %spec.name, error = %text, "last pass failed during shutdown");
                 return;
             }
             Err(text) => spec.backoff.delay(record.failed(&text), jitter()),
@@ -236,7 +236,7 @@ pub(crate) async fn run_waker(mut start: Box<StartWaker>, wake: Wake, record: Ar
             Ok(())
         });
         let Err(text) = outcome.await else { return std::future::pending().await };
-        tracing::error!(task = %record.name, error = %text, "the task is not woken by changes for a moment");
+        tracing::error!(task = %record.name, error = %text, "task's change watcher failed; restarting it");
         tokio::time::sleep(Backoff::default().initial).await;
     }
 }
@@ -271,11 +271,11 @@ pub(crate) async fn run_service(
         let outcome = guarded(async { start(context.clone()).await }).await;
         if shutdown.is_cancelled() {
             if let Err(text) = outcome {
-                tracing::debug!(task = %record.name, error = %text, "failed while stopping");
+                tracing::debug!(task = %record.name, error = %text, "task failed during shutdown");
             }
             return;
         }
-        let text = outcome.err().unwrap_or_else(|| "ended without being asked to".to_owned());
+        let text = outcome.err().unwrap_or_else(|| "exited unexpectedly".to_owned());
         match on_exit {
             OnExit::StopNode => {
                 record.failed(&text);
@@ -309,5 +309,5 @@ fn panic_text(panic: &(dyn Any + Send)) -> &str {
         .downcast_ref::<&'static str>()
         .copied()
         .or_else(|| panic.downcast_ref::<String>().map(String::as_str))
-        .unwrap_or("no text")
+        .unwrap_or("no message")
 }

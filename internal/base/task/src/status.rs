@@ -156,7 +156,7 @@ impl TaskRecord {
             progress.log.recovered(Instant::now())
         });
         if let Some(report) = ended {
-            tracing::info!(task = %self.name, failures = report.count, lasting = ?report.lasting, "task works again");
+            tracing::info!(task = %self.name, failures = report.count, lasting = ?report.lasting, "task recovered");
         }
     }
 

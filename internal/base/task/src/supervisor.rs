@@ -145,7 +145,7 @@ impl Supervisor {
         let record = Arc::new(record);
         let mut tasks = self.tasks();
         if tasks.draining {
-            tracing::debug!(task = %record.name, "not started: the node is stopping");
+            tracing::debug!(task = %record.name, "task not started because the node is shutting down");
             return;
         }
         while tasks.set.try_join_next().is_some() {}
@@ -206,7 +206,7 @@ impl Supervisor {
             let late = stop::stop(&stage, stop::stage_deadline(deadline, number + 1 == count)).await;
             for task in stage {
                 if late.iter().any(|late| Arc::ptr_eq(late, &task)) {
-                    tracing::warn!(task = %task.name, "task did not stop in time and is aborted");
+                    tracing::warn!(task = %task.name, "task did not stop in time; aborting it");
                     task.abort();
                     report.aborted.push(task.name.clone());
                 } else {
@@ -228,7 +228,7 @@ impl Supervisor {
         let mut set = std::mem::take(&mut self.tasks().set);
         let joined = timeout(stop::ABORT_WAIT, async { while set.join_next().await.is_some() {} }).await;
         if joined.is_err() {
-            tracing::warn!(tasks = set.len(), "aborted tasks are blocked and are left behind");
+            tracing::warn!(tasks = set.len(), "aborted tasks are still blocked; continuing shutdown without them");
         }
     }
 }

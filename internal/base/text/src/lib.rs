@@ -18,9 +18,10 @@ pub fn number(value: f32) -> String {
 
 /// Parses a JSON field filter, such as `http.status=500`, into its path and value. An error shows the expected format.
 pub fn parse_field(text: &str) -> Result<(&str, &str), &'static str> {
-    let (path, value) = text.split_once('=').filter(|(path, _)| !path.is_empty()).ok_or("write it like level=error")?;
+    let (path, value) =
+        text.split_once('=').filter(|(path, _)| !path.is_empty()).ok_or("expected KEY=VALUE, such as level=error")?;
     if path.ends_with(['!', '<', '>']) {
-        return Err("a field can only be equal to a value, as in level=error");
+        return Err("field filters support only equality, such as level=error");
     }
     Ok((path, value))
 }

@@ -4,7 +4,7 @@ use std::time::{Duration, SystemTime};
 
 /// Parses `300ms 30s 5m 1h30m 7d` and decimals such as `1.5h`. A number without a unit is rejected, except 0.
 pub fn parse_duration(text: &str) -> Result<Duration, String> {
-    let wrong = || format!("{text:?} is not a duration: write it like 300ms, 30s, 5m or 1h30m");
+    let wrong = || format!("{text:?} is not a duration; use a value such as 300ms, 30s, 5m or 1h30m");
     if text == "0" {
         return Ok(Duration::ZERO);
     }
@@ -33,8 +33,9 @@ pub fn parse_duration(text: &str) -> Result<Duration, String> {
 
 /// Parses a time or an age, and returns milliseconds since the Unix epoch.
 pub fn parse_time(text: &str) -> Result<u64, String> {
-    let wrong =
-        || "write a time like \"2026-12-29 14:05\" (UTC) or 2026-12-29T15:05+01:00, or an age like 2h".to_owned();
+    let wrong = || {
+        "expected a time such as \"2026-12-29 14:05\" (UTC) or 2026-12-29T15:05+01:00, or an age such as 2h".to_owned()
+    };
     if let Ok(age) = parse_duration(text.trim_end_matches(" ago")) {
         return Ok(now_ms().saturating_sub(u64::try_from(age.as_millis()).unwrap_or(u64::MAX)));
     }

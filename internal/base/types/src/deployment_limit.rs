@@ -30,7 +30,11 @@ impl DeploymentLimit {
     /// access to all deployments.
     pub fn to<T: AsRef<str>>(entries: &[T]) -> Result<DeploymentLimit, UserError> {
         if !(1..=Self::MAX_NAMES).contains(&entries.len()) {
-            let text = format!("a token is limited to 1 to {} deployments, not {}", Self::MAX_NAMES, entries.len());
+            let text = format!(
+                "a token must be scoped to between 1 and {} deployments, not {}",
+                Self::MAX_NAMES,
+                entries.len()
+            );
             return Err(UserError::new(ErrorCode::ValidationFailed, text).with("field", "deployments"));
         }
         let mut limit = DeploymentLimit::NONE;
@@ -93,20 +97,20 @@ impl DeploymentLimit {
         if self.allows(deployment) {
             return Ok(());
         }
-        Err(self.refusal(identity, &format!("may not reach the deployment {deployment:.80}")))
+        Err(self.refusal(identity, &format!("may not access deployment {deployment:.80}")))
     }
 
     /// Returns the `permission_denied` error for an identity with this limit. `what` completes the sentence "ci is
     /// scoped to shop, and …".
     pub fn refusal(&self, identity: &str, what: &str) -> UserError {
-        UserError::new(ErrorCode::PermissionDenied, format!("{identity} is limited to {self}, and {what}"))
+        UserError::new(ErrorCode::PermissionDenied, format!("{identity} is scoped to {self}, and {what}"))
             .with("identity", identity)
             .with("deployments", self)
     }
 
     /// Returns the [error](Self::denied) for a spec that adds `what` under `field`.
     pub fn refusal_to_add(&self, identity: &str, field: &str, what: &str) -> UserError {
-        let what = format!("may not add {what}; an identity without a limit must apply that once");
+        let what = format!("may not add {what}; an unscoped identity must apply it first");
         self.refusal(identity, &what).with("field", field)
     }
 }

@@ -10,7 +10,7 @@ use crate::Actor;
 
 /// A name that failed validation.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{what} {given:?} is not valid: {rule}")]
+#[error("invalid {what} {given:?}: {rule}")]
 pub struct InvalidName {
     /// The kind of name, such as "deployment name".
     pub what: &'static str,
@@ -99,12 +99,12 @@ macro_rules! name_type {
 
 name_type!(
     /// The name of a cluster secret.
-    SecretName, "secret name", "it has 1 to 128 letters, digits, `_`, `.` and `-`", compose_key
+    SecretName, "secret name", "it must consist of 1 to 128 letters, digits, `_`, `.` or `-`", compose_key
 );
 
 name_type!(
     /// A sandbox ID. It is random, so that the sandbox's URLs cannot be guessed.
-    SandboxId, "sandbox id", "it has 20 lower-case letters and digits", |text| {
+    SandboxId, "sandbox ID", "it must consist of 20 lower-case letters and digits", |text| {
         text.len() == 20 && text.bytes().all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit())
     }
 );
@@ -119,7 +119,7 @@ impl SandboxId {
 
 name_type!(
     /// The name of a blob: `<SHA-256>-<bytes>`.
-    BlobId, "blob", "it is a SHA-256 in lower-case hex, `-` and a size", |text| {
+    BlobId, "blob", "it must consist of a SHA-256 digest in lower-case hex, `-` and a size", |text| {
         let (digest, bytes) = text.split_once('-').unwrap_or_default();
         let parsed = hex::FromHex::from_hex(digest).ok().zip(bytes.parse().ok());
         parsed.is_some_and(|(digest, bytes)| BlobId::of(digest, bytes).0 == text)
@@ -171,57 +171,59 @@ name_type!(
     /// The name of a deployment, unique in the cluster.
     DeploymentName,
     "deployment name",
-    "it starts with a letter or digit, goes on with letters, digits, `_`, `.` or `-`, and has at most 63 characters",
+    "it must start with a letter or digit, contain only letters, digits, `_`, `.` or `-`, and have at most 63 \
+     characters",
     |text| engine_name(text, 63)
 );
 name_type!(
     /// A compose service key.
     ServiceName,
     "service name",
-    "it has letters, digits, `_`, `.` or `-` only, and at most 128 characters",
+    "it must consist of 1 to 128 letters, digits, `_`, `.` or `-`",
     compose_key
 );
 name_type!(
     /// A compose network key; the implicit one is `default`.
     NetworkName,
     "network name",
-    "it has letters, digits, `_`, `.` or `-` only, and at most 128 characters",
+    "it must consist of 1 to 128 letters, digits, `_`, `.` or `-`",
     compose_key
 );
 name_type!(
     /// A compose volume key.
     VolumeName,
     "volume name",
-    "it has letters, digits, `_`, `.` or `-` only, and at most 128 characters",
+    "it must consist of 1 to 128 letters, digits, `_`, `.` or `-`",
     compose_key
 );
 name_type!(
     /// A node's hostname, which is its name in the cluster.
     Hostname,
-    "host name",
-    "it is a DNS name: labels of letters, digits and inner hyphens, at most 253 characters",
+    "hostname",
+    "it must be a DNS name of at most 253 characters, with labels of letters, digits and inner hyphens",
     host_name
 );
 name_type!(
     /// An additional name or address that clients use to reach a node, besides its hostname and its own addresses.
     PublicName,
     "public name",
-    "it is a DNS name or an IP address",
+    "it must be a DNS name or an IP address",
     |text| text.parse::<std::net::IpAddr>().is_ok() || host_name(text)
 );
 name_type!(
     /// A replica ID, which is also its container name: `<deployment>-<service>-<index or host>`.
     ReplicaId,
-    "replica id",
-    "it starts with a letter or digit, goes on with letters, digits, `_`, `.` or `-`, and has at most 255 characters",
+    "replica ID",
+    "it must start with a letter or digit, contain only letters, digits, `_`, `.` or `-`, and have at most 255 \
+     characters",
     |text| engine_name(text, 255)
 );
 name_type!(
     /// The name of an operator identity, which tokens and client certificates are bound to.
     OperatorName,
     "identity",
-    "it starts with a letter or digit, goes on with letters, digits, `_`, `.`, `-` or `@`, has at most 63 characters, \
-     and is none of those kept for the system (local, system, scheduler, rollout, runtime, ingress, discovery)",
+    "it must start with a letter or digit, contain only letters, digits, `_`, `.`, `-` or `@`, have at most 63 \
+     characters, and not be a reserved name (local, system, scheduler, rollout, runtime, ingress, discovery)",
     |text| {
         let plain: String = text.chars().map(|c| if c == '@' { '-' } else { c }).collect();
         !OperatorName::is_reserved(text) && !text.starts_with('@') && engine_name(&plain, 63)
@@ -254,7 +256,8 @@ impl Domain {
             Err(InvalidName {
                 what: "domain",
                 given: text.chars().take(80).collect(),
-                rule: "it is a DNS name: labels of letters, digits and inner hyphens, at most 253 characters",
+                rule: "it must be a DNS name of at most 253 characters, with labels of letters, digits and inner \
+                       hyphens",
             })
         }
     }
@@ -332,9 +335,9 @@ impl TryFrom<String> for NodeId {
         match (text.len(), u64::from_str_radix(&text, 16)) {
             (16, Ok(id)) => Ok(NodeId(id)),
             _ => Err(InvalidName {
-                what: "node id",
+                what: "node ID",
                 given: text.chars().take(80).collect(),
-                rule: "it has 16 hexadecimal digits",
+                rule: "it must consist of 16 hexadecimal digits",
             }),
         }
     }

@@ -23,10 +23,10 @@ pub enum InvalidNodeText {
     #[error("it is not an IP address")]
     Address,
     /// Not an IP address with a port.
-    #[error("it is not address:port")]
+    #[error("it is not in the form address:port")]
     Endpoint,
     /// Not a version.
-    #[error("a version has at most {VERSION_BYTES} letters, digits and . + - _ ~")]
+    #[error("a version must consist of at most {VERSION_BYTES} letters, digits and . + - _ ~")]
     Version,
 }
 

@@ -39,7 +39,8 @@ impl PoolUsage {
     pub fn warning(&self) -> Option<String> {
         let percent = [90, 75].into_iter().find(|percent| self.used * 100 >= self.total * percent)?;
         Some(format!(
-            "{percent} % or more of the address pool {} are in use; when it is full, no node can add a network: delete unused deployments",
+            "{percent} % or more of the address pool {} is in use; once it is full, no node can add a network; \
+             delete unused deployments",
             self.pool
         ))
     }

@@ -33,8 +33,8 @@ pub fn check_host_routes(cluster: &ClusterMeta, routes: &[Ipv4Net]) -> Result<()
             continue;
         };
         let text = format!(
-            "this machine has a route to {route}, which overlaps the cluster's {field} {range}; remove the route (`ip route show {route}`), \
-             or begin the cluster with another `{field}` in jacod.yaml"
+            "this host has a route to {route}, which overlaps the cluster's {field} {range}; remove the route (see \
+             `ip route show {route}`), or initialize the cluster with a different `{field}` in jacod.yaml"
         );
         return Err(UserError::new(ErrorCode::ValidationFailed, text).with("field", field).with("route", route));
     }

@@ -25,7 +25,7 @@ pub fn check_release_url(url: &str) -> Result<(), UserError> {
         return Ok(());
     }
     let text =
-        "--url must be the https:// address of a release's folder or tarball, without a password and without a query";
+        "--url must be the https:// URL of a release directory or tarball, without credentials or a query string";
     Err(UserError::new(ErrorCode::ValidationFailed, text).with("field", "url"))
 }
 

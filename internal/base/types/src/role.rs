@@ -112,7 +112,7 @@ impl FromStr for Role {
         Role::parse(text).ok_or_else(|| InvalidName {
             what: "role",
             given: text.chars().take(80).collect(),
-            rule: "it is sandbox, viewer, deployer or admin",
+            rule: "it must be sandbox, viewer, deployer or admin",
         })
     }
 }

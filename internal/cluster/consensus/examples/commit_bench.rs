@@ -24,11 +24,13 @@ const BODY: usize = 256;
 fn main() {
     let mut arguments = std::env::args().skip(1);
     let directory = arguments.next().map_or_else(std::env::temp_dir, PathBuf::from);
-    let seconds: f64 = arguments.next().map_or(2.0, |seconds| seconds.parse().expect("seconds per run, a number"));
+    let seconds: f64 =
+        arguments.next().map_or(2.0, |seconds| seconds.parse().expect("seconds per run should be a number"));
     let length = Duration::from_secs_f64(seconds);
     let writers = arguments.next().unwrap_or_else(|| "1,16,64".to_owned());
-    let writers: Vec<usize> = writers.split(',').map(|number| number.parse().expect("numbers of writers")).collect();
-    let scratch = tempfile::tempdir_in(directory).expect("the directory can be written");
+    let writers: Vec<usize> =
+        writers.split(',').map(|number| number.parse().expect("writer counts should be numbers")).collect();
+    let scratch = tempfile::tempdir_in(directory).expect("the directory should be writable");
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().expect("a runtime");
 
     let growing = floor(&scratch.path().join("growing"), false, length);
@@ -69,7 +71,7 @@ fn floor(path: &Path, preallocated: bool, length: Duration) -> Value {
     let bytes = vec![0x5a; BODY + 150];
     let file = File::create(path).expect("a file");
     if preallocated {
-        file.write_all_at(&vec![0; 64 << 20], 0).expect("room for 64 MiB");
+        file.write_all_at(&vec![0; 64 << 20], 0).expect("64 MiB of disk space should be free");
         file.sync_all().expect("sync");
     }
     let begun = Instant::now();

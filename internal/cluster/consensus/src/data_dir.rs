@@ -24,7 +24,7 @@ pub struct DataDirLock {
 #[derive(Debug, thiserror::Error)]
 pub enum LockError {
     /// Another process holds the lock.
-    #[error("the data directory {} is in use by another process{holder}: stop that one, or set another data_dir", path.display())]
+    #[error("data directory {} is in use by another process{holder}; stop that process, or set a different data_dir", path.display())]
     InUse {
         /// The directory.
         path: PathBuf,
@@ -69,10 +69,7 @@ impl DataDirLock {
                 let holder = pid.map(|pid| format!(" (pid {pid})")).unwrap_or_default();
                 return Err(LockError::InUse { path: data_dir.to_owned(), holder });
             }
-            #[allow(
-                clippy::disallowed_methods,
-                reason = "`flock` cannot wait for a limited time, and nothing else runs yet"
-            )]
+            #[allow(clippy::disallowed_methods, reason = "`flock` has no timeout, and nothing else is running yet")]
             std::thread::sleep(Duration::from_millis(5));
         }
         // The PID only informs the next process, so a full disk must not prevent the daemon from starting.
@@ -120,11 +117,11 @@ pub(crate) fn replace_file(path: &Path, write: impl FnOnce(&File) -> io::Result<
 /// Returns the advice for a file whose format this version cannot read.
 pub(crate) fn format_advice(found: u32, read: u32) -> &'static str {
     if found > read {
-        return "start the version of jacod that wrote it, or a newer one";
+        return "run the jacod version that wrote it, or a newer one";
     }
     // No released version wrote an older format, so there is no migration.
-    "it was written by a jacod from before the first release, whose files are not read any more: make a backup with that jacod, and restore \
-     it with this one in an empty data directory"
+    "a pre-release jacod wrote it, and its files are no longer supported; create a backup with that jacod, then \
+     restore it with this version into an empty data directory"
 }
 
 /// Returns whether an error means that the disk is full or a disk quota is exceeded.

@@ -14,7 +14,7 @@ use crate::snapshot::SnapshotOpenError;
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
     /// The directory could not be created or read.
-    #[error("cannot open the data directory {}", path.display())]
+    #[error("cannot open data directory {}", path.display())]
     Directory {
         /// The directory.
         path: PathBuf,
@@ -40,8 +40,9 @@ pub enum OpenError {
     Snapshot(#[from] SnapshotOpenError),
     /// There is a gap between the newest snapshot and the start of the log.
     #[error(
-        "the newest snapshot in {} ends at index {snapshot}, but the log was dropped up to {purged}: a snapshot file is missing. \
-         Nothing was changed: put the file back, or restore this node from a backup", path.display()
+        "a snapshot file is missing: the newest snapshot in {} ends at index {snapshot}, but the Raft \
+         log was compacted up to index {purged}. Nothing was changed; restore the file, or restore \
+         this node from a backup", path.display()
     )]
     SnapshotMissing {
         /// The snapshot directory.
@@ -53,7 +54,8 @@ pub enum OpenError {
     },
     /// The directory holds a different cluster incarnation than the one that this node belongs to.
     #[error(
-        "{} and this node's certificate are from before and after a restore or recovery of the cluster: move the data directory away and join anew",
+        "{} and this node's certificate belong to different cluster incarnations (before and after a restore or \
+         recovery); move the data directory aside and join the cluster again",
         path.display()
     )]
     OtherIncarnation {
@@ -64,7 +66,7 @@ pub enum OpenError {
     #[error(transparent)]
     TooOld(#[from] TooOld),
     /// Raft could not start from the data on disk.
-    #[error("raft cannot start: {reason}")]
+    #[error("cannot start Raft: {reason}")]
     Raft {
         /// Raft's error.
         reason: String,
@@ -74,7 +76,8 @@ pub enum OpenError {
 /// The cluster's feature level is higher than this node supports.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "the cluster is at feature level {cluster}, and this jacod reaches {own}: install a newer jacod on this node; nothing was changed"
+    "the cluster is at feature level {cluster}, but this jacod supports only up to level {own}; install a newer \
+     jacod on this node (nothing was changed)"
 )]
 pub struct TooOld {
     /// The cluster's feature level.
@@ -100,7 +103,7 @@ pub enum InitialiseError {
     #[error("this node already belongs to a cluster")]
     AlreadyInitialised,
     /// Raft rejected the initialization.
-    #[error("raft cannot begin: {reason}")]
+    #[error("cannot initialize Raft: {reason}")]
     Raft {
         /// Raft's error.
         reason: String,
@@ -116,9 +119,9 @@ impl InitialiseError {
         match self {
             InitialiseError::AlreadyInitialised => UserError::new(
                 ErrorCode::ClusterAlreadyInitialized,
-                "this node already belongs to a cluster; `jaco cluster status` shows it",
+                "this node already belongs to a cluster; run `jaco cluster status` to see it",
             ),
-            InitialiseError::Raft { reason } => UserError::internal("the cluster could not be started", reason),
+            InitialiseError::Raft { reason } => UserError::internal("cannot initialize the cluster", reason),
             InitialiseError::Propose(error) => error.user_error(),
         }
     }
@@ -126,7 +129,7 @@ impl InitialiseError {
 
 /// Why the store has failed. The process should then exit.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("the store of this node has failed: {reason}")]
+#[error("this node's state store failed: {reason}")]
 pub struct Fatal {
     /// What happened, and where.
     pub reason: String,

@@ -34,12 +34,12 @@ impl Fullness {
         if usage.is_nearly_full() && !warned {
             tracing::warn!(
                 store = %usage,
-                "the cluster's store is nearly full: from its quota on, applying and issuing tokens are refused. Delete deployments that are not \
-                 needed any more, or raise store_quota in jacod.yaml"
+                "the cluster state is close to its size quota; once the quota is exceeded, applying deployments and \
+                 issuing tokens will fail. Delete unused deployments, or increase store_quota in jacod.yaml"
             );
             self.warned.store(true, Ordering::Relaxed);
         } else if warned && usage.percent() < WARNING_ENDS_BELOW {
-            tracing::info!(store = %usage, "the cluster's store has room again");
+            tracing::info!(store = %usage, "the cluster state is no longer close to its size quota");
             self.warned.store(false, Ordering::Relaxed);
         }
     }

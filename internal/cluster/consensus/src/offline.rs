@@ -79,7 +79,7 @@ fn replay(machine: &mut StateMachine, log: &FileLog, directory: &Path) -> Result
     while next < end {
         let unreadable = |source| OpenError::Directory { path: directory.join("log"), source };
         let piece = log.read(next..end, PIECE).map_err(unreadable)?;
-        let Some(last) = piece.last() else { return Err(unreadable(io::Error::other("the log has a hole"))) };
+        let Some(last) = piece.last() else { return Err(unreadable(io::Error::other("the Raft log has a gap"))) };
         next = last.id.index + 1;
         for entry in piece {
             apply(machine, entry).map_err(unreadable)?;
@@ -106,7 +106,7 @@ fn apply(machine: &mut StateMachine, entry: LogEntry) -> io::Result<()> {
 #[derive(Debug, thiserror::Error)]
 pub enum WriteStateError {
     /// A file or directory could not be written.
-    #[error("the new state of the cluster cannot be written")]
+    #[error("cannot write the new cluster state")]
     Io(#[from] io::Error),
     /// The identity file could not be written.
     #[error(transparent)]
@@ -164,5 +164,5 @@ fn submit(log: &FileLog, write: LogWrite) -> io::Result<()> {
         let _ = sender.send(result);
     };
     log.submit(write, Box::new(done));
-    receiver.recv().map_err(|_| io::Error::other("the log ended in the middle of a write"))?
+    receiver.recv().map_err(|_| io::Error::other("the Raft log was closed during a write"))?
 }

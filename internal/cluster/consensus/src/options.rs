@@ -54,7 +54,7 @@ impl ForwardedWrites for NoForwardedWrites {
     }
 
     fn judge(&self, _view: &View, from: NodeId, _command: &Command) -> Result<(), String> {
-        Err(format!("this store takes no writes from other nodes, and this one comes from node {from}"))
+        Err(format!("this store does not accept writes from other nodes (received one from node {from})"))
     }
 }
 

@@ -35,14 +35,15 @@ pub enum OwnerError {
         source: io::Error,
     },
     /// The file is corrupt.
-    #[error("{} is damaged; nothing was changed: restore this node from a backup, or let it join anew", path.display())]
+    #[error("{} is corrupt. Nothing was changed; restore this node from a backup, or join it to the cluster again", path.display())]
     Damaged {
         /// The file.
         path: PathBuf,
     },
     /// The directory belongs to another cluster incarnation.
     #[error(
-        "{} says that this data directory is of incarnation {found:016x}, and this node belongs to incarnation {expected:016x}",
+        "according to {}, this data directory belongs to incarnation {found:016x}, but this node belongs to \
+         incarnation {expected:016x}",
         path.display()
     )]
     OtherIncarnation {
@@ -54,7 +55,7 @@ pub enum OwnerError {
         expected: u64,
     },
     /// The directory belongs to another node.
-    #[error("{} says that this data directory belongs to node {found}, and this is node {expected}", path.display())]
+    #[error("according to {}, this data directory belongs to node {found}, but this is node {expected}", path.display())]
     OtherNode {
         /// The file.
         path: PathBuf,

@@ -296,7 +296,7 @@ impl<R: Runtime> Inner<R> {
     /// Records the first failure reason, and ends all watches.
     fn fail(&self, reason: impl Into<String>) {
         let fatal = Fatal { reason: reason.into() };
-        tracing::error!(reason = fatal.reason, "the store of this node has failed");
+        tracing::error!(reason = fatal.reason, "this node's state store failed");
         self.fatal.send_if_modified(|known| {
             let first = known.is_none();
             known.get_or_insert(fatal);

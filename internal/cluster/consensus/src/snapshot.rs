@@ -92,7 +92,7 @@ impl Eq for StoredSnapshot {}
 #[derive(Debug, thiserror::Error)]
 pub enum SnapshotOpenError {
     /// The file or the directory could not be read.
-    #[error("cannot read the snapshot {}", path.display())]
+    #[error("cannot read Raft snapshot {}", path.display())]
     Io {
         /// File or directory.
         path: PathBuf,
@@ -100,7 +100,7 @@ pub enum SnapshotOpenError {
         source: io::Error,
     },
     /// The envelope is corrupt.
-    #[error("the snapshot {} is damaged: {reason}", path.display())]
+    #[error("Raft snapshot {} is corrupt: {reason}", path.display())]
     Damaged {
         /// File.
         path: PathBuf,
@@ -108,7 +108,7 @@ pub enum SnapshotOpenError {
         reason: &'static str,
     },
     /// The state in the snapshot cannot be read.
-    #[error("the snapshot {} cannot be used", path.display())]
+    #[error("cannot load Raft snapshot {}", path.display())]
     State {
         /// File.
         path: PathBuf,
@@ -116,7 +116,9 @@ pub enum SnapshotOpenError {
         source: SnapshotError,
     },
     /// Another version of jacod wrote the snapshot.
-    #[error("the snapshot {} has format {found}, this version reads {FORMAT_VERSION}. Nothing was changed: {}", path.display(), format_advice(*found, FORMAT_VERSION))]
+    #[error("Raft snapshot {} has format version {found}, \
+             but this jacod supports only version \
+             {FORMAT_VERSION}. Nothing was changed: {}", path.display(), format_advice(*found, FORMAT_VERSION))]
     OtherFormat {
         /// File.
         path: PathBuf,
@@ -124,7 +126,8 @@ pub enum SnapshotOpenError {
         found: u32,
     },
     /// The snapshot belongs to another incarnation.
-    #[error("the snapshot {} belongs to incarnation {found:016x}, this data directory is {expected:016x}", path.display())]
+    #[error("Raft snapshot {} belongs to incarnation {found:016x}, but this data directory belongs \
+             to incarnation {expected:016x}", path.display())]
     WrongIncarnation {
         /// File.
         path: PathBuf,
@@ -135,9 +138,10 @@ pub enum SnapshotOpenError {
     },
     /// The newest snapshot is unreadable, and there is no fallback.
     #[error(
-        "{}. No older snapshot can take its place, as the log begins after index {purged}. Nothing was changed: keep a copy of the data \
-         directory. If the cluster has other nodes, remove this one there (`jaco node remove --force`) and let it join anew with an empty \
-         data directory; otherwise restore a backup (`jaco restore`)",
+        "{}. No older snapshot can be used instead, because the Raft log starts after index {purged}. Nothing was \
+         changed; make a copy of the data directory. If the cluster has other nodes, remove this node there (`jaco \
+         node remove --force`) and join it again with an empty data directory. Otherwise, restore a backup (`jaco \
+         restore`)",
         with_causes(newest)
     )]
     NoOther {
@@ -197,7 +201,10 @@ impl SnapshotStore {
         let (machine, header) =
             read_snapshot(reader).map_err(|source| SnapshotOpenError::State { path: path.clone(), source })?;
         if (header.index, header.term) != meta.place() {
-            return Err(SnapshotOpenError::Damaged { path, reason: "envelope and state are of different entries" });
+            return Err(SnapshotOpenError::Damaged {
+                path,
+                reason: "the header and the state refer to different log entries",
+            });
         }
         Ok((machine, self.stored(name.to_owned(), meta)))
     }
@@ -294,13 +301,13 @@ fn read_envelope(path: &Path, reader: &mut impl Read) -> Result<(u64, SnapshotMe
     let mut read = |length: usize| {
         let mut bytes = vec![0; length];
         reader.read_exact(&mut bytes).map(|()| bytes).map_err(|source| match source.kind() {
-            io::ErrorKind::UnexpectedEof => damaged("it ends within its envelope"),
+            io::ErrorKind::UnexpectedEof => damaged("the header is truncated"),
             _ => SnapshotOpenError::Io { path: path.to_owned(), source },
         })
     };
     let number = |bytes: Vec<u8>| bytes.try_into().map(u32::from_le_bytes).unwrap_or_default();
     if read(8)? != MAGIC {
-        return Err(damaged("it does not begin as a snapshot does"));
+        return Err(damaged("invalid magic number"));
     }
     let format = number(read(4)?);
     if format != FORMAT_VERSION {
@@ -313,14 +320,14 @@ fn read_envelope(path: &Path, reader: &mut impl Read) -> Result<(u64, SnapshotMe
     guarded.extend_from_slice(&length);
     let length = number(length);
     if length > MAX_META {
-        return Err(damaged("its envelope has an impossible length"));
+        return Err(damaged("invalid header length"));
     }
     let message = read(length as usize)?;
     guarded.extend_from_slice(&message);
     if crc != crc32fast::hash(&guarded) {
-        return Err(damaged("its envelope's checksum does not match"));
+        return Err(damaged("header checksum mismatch"));
     }
-    let meta = SnapshotMeta::decode(message.as_slice()).map_err(|_error| damaged("its envelope cannot be read"))?;
+    let meta = SnapshotMeta::decode(message.as_slice()).map_err(|_error| damaged("cannot decode the header"))?;
     Ok((incarnation, meta))
 }
 

@@ -48,16 +48,16 @@ pub struct RaftTarget {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum TransportError {
     /// No connection could be established, so the node has definitely not received the request.
-    #[error("the node cannot be reached: {reason}")]
+    #[error("the node is unreachable: {reason}")]
     Unreachable {
         /// What failed.
         reason: String,
     },
     /// The node rejected the request.
-    #[error("the node refused: {}", .0.message)]
+    #[error("the node rejected the request: {}", .0.message)]
     Refused(Refusal),
     /// The request timed out or the connection broke. The node may have executed the request.
-    #[error("no answer came in time")]
+    #[error("timed out waiting for a response")]
     TimedOut,
 }
 

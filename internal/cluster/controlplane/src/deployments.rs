@@ -132,7 +132,7 @@ impl Deployments {
         match &self.sealing {
             Some(sealing) => sealing.open_revision(view, revision),
             None if revision.sealed.is_none() => Ok(Cow::Borrowed(revision)),
-            None => Err(cannot_open("this node has no key of the cluster").into()),
+            None => Err(cannot_open("this node has no data key").into()),
         }
     }
 
@@ -142,7 +142,7 @@ impl Deployments {
         view: &View,
         login: &jaco_types::RegistryCredential,
     ) -> Result<jaco_types::secret::SecretText, UserError> {
-        let sealing = self.sealing.as_ref().ok_or_else(|| cannot_open("this node has no key of the cluster"))?;
+        let sealing = self.sealing.as_ref().ok_or_else(|| cannot_open("this node has no data key"))?;
         Ok(sealing.keyring(view)?.open_text(login, &login.password).map_err(cannot_open)?)
     }
 

@@ -41,7 +41,7 @@ pub enum Standing {
 pub fn standing(view: &View, node: NodeId, public_key: &str, incarnation: u64) -> Standing {
     let key = node.to_string();
     let Some(cluster) = view.cluster() else {
-        return Standing::Unknown("the answering node has no copy of the cluster's store yet");
+        return Standing::Unknown("the responding node has not received the cluster state yet");
     };
     if incarnation != cluster.incarnation {
         return Standing::OtherIncarnation;
@@ -51,8 +51,8 @@ pub fn standing(view: &View, node: NodeId, public_key: &str, incarnation: u64) -
     }
     match view.get::<Node>(&key) {
         Some(known) if known.public_keys.iter().any(|known| known == public_key) => Standing::Known,
-        Some(_) => Standing::Unknown("the answering node knows the calling node by another key"),
-        None => Standing::Unknown("the answering node does not know the calling node yet"),
+        Some(_) => Standing::Unknown("the responding node has a different key on record for the calling node"),
+        None => Standing::Unknown("the responding node has no record of the calling node yet"),
     }
 }
 
@@ -112,7 +112,8 @@ impl KnownNodes {
         }
         let is_trusted = is_alone && trusts_certificates(view, node);
         if is_trusted {
-            tracing::warn!(%node, "accepted an unknown node by its certificate, as the only known node does not answer");
+            tracing::warn!(%node, "accepted an unknown node based on its certificate alone, because the only known \
+                                   node is not responding");
         }
         is_trusted
     }

@@ -115,13 +115,14 @@ impl Renewal {
             // locally.
             Err(error) if reason.is_some_and(|reason| reason.is_refused()) => {
                 let signed = self.ask_others(&request).await;
-                signed.map_err(|others| format!("{error}; the other nodes do not sign it either: {others}"))?
+                signed
+                    .map_err(|others| format!("{error}; no other node could sign the certificate either: {others}"))?
             }
             Err(error) => return Err(error.to_string()),
         };
         let this = self.clone();
         blocking(move || this.install(&signed)).await?;
-        tracing::info!(?reason, "the node's certificate was renewed");
+        tracing::info!(?reason, "renewed the node certificate");
         self.audit().await;
         followed
     }
@@ -158,7 +159,7 @@ impl Renewal {
         let (this, kept) = (self.clone(), wanted.clone());
         blocking(move || this.directory()?.trust(&kept).map_err(|error| error.to_string())).await?;
         self.authorities.replace(&wanted).map_err(|error| error.to_string())?;
-        tracing::info!(authorities = wanted.len(), "this node follows the cluster's certificate authorities");
+        tracing::info!(authorities = wanted.len(), "updated the trusted CAs from the cluster state");
         Ok(())
     }
 
@@ -177,7 +178,7 @@ impl Renewal {
         let mut transaction = Transaction::new(Actor::System);
         transaction.audit("cert_rotated", [("hostname", node.hostname.to_string())]);
         if let Err(error) = self.store.propose(transaction).await {
-            tracing::debug!(%error, "the renewal is not in the audit log");
+            tracing::debug!(%error, "cannot record the certificate renewal in the audit log");
         }
     }
 
@@ -191,24 +192,30 @@ impl Renewal {
                 Err(reason) => refusals.push(format!("{}: {reason}", node.hostname)),
             }
         }
-        Err(if refusals.is_empty() { "there are none".to_owned() } else { refusals.join(", ") })
+        Err(if refusals.is_empty() { "there are no other nodes".to_owned() } else { refusals.join(", ") })
     }
 
     /// Creates a CSR with the node's key and no names. The certificate gets the names in the node record, even if the
     /// machine has since been renamed.
     fn request(&self) -> Result<CertificateRequest, String> {
-        let known =
-            self.directory()?.load().map_err(|error| error.to_string())?.ok_or("there is no key to renew with")?;
+        let known = self
+            .directory()?
+            .load()
+            .map_err(|error| error.to_string())?
+            .ok_or("cannot renew the node certificate: no key is installed")?;
         CertificateRequest::new(&known.key, &RequestNames::default()).map_err(|error| error.to_string())
     }
 
     fn install(&self, certificate: &str) -> Result<(), String> {
         let directory = self.directory()?;
         let text = |error: &dyn std::error::Error| error.to_string();
-        let known = directory.load().map_err(|error| text(&error))?.ok_or("there is no certificate to renew")?;
+        let known = directory
+            .load()
+            .map_err(|error| text(&error))?
+            .ok_or("cannot renew the node certificate: no certificate is installed")?;
         let certificate = Certificate::from_pem(certificate).map_err(|error| text(&error))?;
         let authority =
-            self.authorities.issuer(&certificate).ok_or("it was signed by an authority that is not trusted")?;
+            self.authorities.issuer(&certificate).ok_or("the new certificate was signed by an untrusted CA")?;
         let credential = Credential::new(&certificate, &known.key, &authority).map_err(|error| text(&error))?;
         directory.renew(&certificate).map_err(|error| text(&error))?;
         self.credential.replace(credential);

@@ -51,7 +51,7 @@ pub struct SchedulingStats {
 
 /// A plan could not be committed.
 #[derive(Debug, thiserror::Error)]
-#[error("a plan could not be committed: {0}")]
+#[error("cannot commit a scheduling plan: {0}")]
 pub struct SchedulingError(ProposeError);
 
 impl Scheduling {
@@ -158,7 +158,7 @@ impl LoopBody for SchedulingPass {
                     Ok(()) => committed += 1,
                     // The error affects only one deployment, and must not block the others.
                     Err(SchedulingError(error)) if is_of_transaction(&error) => {
-                        tracing::warn!(%error, "a deployment is left as it is: its changes are refused");
+                        tracing::warn!(%error, "skipping a deployment because its changes were rejected");
                         refused = Some(SchedulingError(error));
                     }
                     Err(error) => return Err(error),

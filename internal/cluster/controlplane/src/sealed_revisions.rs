@@ -118,7 +118,7 @@ fn unpack(packed: &[u8]) -> Result<RevisionTexts, Fault> {
     let mut text = Vec::new();
     let limit = u64::try_from(MAX_TRANSACTION_BYTES).unwrap_or(u64::MAX);
     DeflateDecoder::new(packed).take(limit).read_to_end(&mut text).map_err(cannot_open)?;
-    serde_json::from_slice(&text).map_err(|_| cannot_open("it does not have the form of a revision"))
+    serde_json::from_slice(&text).map_err(|_| cannot_open("the decrypted data is not a valid revision"))
 }
 
 #[cfg(test)]

@@ -149,10 +149,10 @@ fn finish(transaction: &mut Transaction, view: &View, upgrade: &Upgrade, outcome
 fn expire(view: &View, term: u64, upgrade: &Upgrade, waited: Duration) -> Option<Transaction> {
     let message = match upgrade.state {
         UpgradeState::Requested if waited >= BEGIN_WITHIN => {
-            "the node has not begun; see `systemctl status jaco-upgrade.socket jaco-upgrade` there"
+            "the node did not start the upgrade; run `systemctl status jaco-upgrade.socket jaco-upgrade` on it"
         }
         UpgradeState::Running if waited >= FINISH_WITHIN => {
-            "the node has not reported the end; see `journalctl -u jaco-upgrade -u jaco` there"
+            "the node did not report the upgrade result; run `journalctl -u jaco-upgrade -u jaco` on it"
         }
         UpgradeState::Requested | UpgradeState::Running | UpgradeState::Succeeded | UpgradeState::Failed => {
             return None;

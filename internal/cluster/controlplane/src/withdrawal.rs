@@ -39,7 +39,7 @@ impl PeerRouting {
             biased;
             () = until_silent => {}
             answer = client.ask(node.id, &node.cluster_address, question, limit) => if let Err(error) = answer {
-                tracing::debug!(node = %node.hostname, %error, "a node has not confirmed the withdrawal of a container");
+                tracing::debug!(node = %node.hostname, %error, "a node did not confirm that it stopped routing to a container");
             }
         }
     }

@@ -83,10 +83,10 @@ impl BlobDisk {
             Ok(true) => return Some(file),
             Ok(false) => {
                 let deleted = self.store.remove(blob.as_str()).is_ok();
-                tracing::warn!(%blob, deleted, "a blob is damaged");
+                tracing::warn!(%blob, deleted, "blob is corrupt");
             }
             // A read error may be transient, and this may be the only copy.
-            Err(error) => tracing::warn!(%blob, %error, "a blob cannot be read"),
+            Err(error) => tracing::warn!(%blob, %error, "cannot read blob"),
         }
         None
     }

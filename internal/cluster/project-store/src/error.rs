@@ -8,23 +8,23 @@ use jaco_types::{BlobId, ErrorCode, Hostname, UserError};
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum BlobError {
     /// The disk is full, or the blob would use the space reserved for the Raft log.
-    #[error("the node's disk has no room for the project's files")]
+    #[error("not enough disk space on the node for the project files")]
     NoRoom,
     #[error(
-        "the node holds {} MiB of project files, and {} MiB more exceed its quota of {} MiB",
+        "the node stores {} MiB of project files, and another {} MiB would exceed its quota of {} MiB",
         mebibytes(*.used_bytes),
         mebibytes(*.wanted_bytes),
         mebibytes(*.quota_bytes)
     )]
     OverQuota { used_bytes: u64, wanted_bytes: u64, quota_bytes: u64 },
-    #[error("the files that arrived do not have their digest, and were dropped")]
+    #[error("the uploaded files do not match their digest and were discarded")]
     Mismatch(BlobId),
-    #[error("no reachable node has the project's files")]
+    #[error("the project files are not on any reachable node")]
     Missing(BlobId),
     /// The blobs did not reach a quorum. `refusals` holds the error from each node that lacks them.
-    #[error("the project's files must be on {needed} nodes, so nothing was applied{}", listed(.refusals))]
+    #[error("cannot replicate the project files to the required {needed} nodes, so nothing was applied{}", listed(.refusals))]
     TooFewCopies { needed: usize, refusals: Vec<(Hostname, UserError)> },
-    #[error("the project's files cannot be stored or read")]
+    #[error("cannot store or read the project files")]
     Io(#[source] io::Error),
 }
 
@@ -49,13 +49,15 @@ impl From<BlobError> for UserError {
     fn from(error: BlobError) -> Self {
         let advised = |code, advice: &str| UserError::new(code, format!("{error}; {advice}"));
         match &error {
-            BlobError::NoRoom => advised(ErrorCode::DiskFull, "free some space below its data_dir"),
+            BlobError::NoRoom => advised(ErrorCode::DiskFull, "free up space under its data_dir"),
             BlobError::OverQuota { quota_bytes, .. } => {
-                let advice = "raise blob_quota in jacod.yaml on every node, or wait: files that no revision uses go \
-                              after a day";
+                let advice = "raise blob_quota in jacod.yaml on every node, or wait: files that no revision uses \
+                              are deleted after a day";
                 advised(ErrorCode::RequestTooLarge, advice).with("reason", "blob_quota").with("limit", quota_bytes)
             }
-            BlobError::Mismatch(blob) => advised(ErrorCode::DigestMismatch, "apply again").with("blob", blob),
+            BlobError::Mismatch(blob) => {
+                advised(ErrorCode::DigestMismatch, "run `jaco apply` again").with("blob", blob)
+            }
             BlobError::Missing(blob) => {
                 let advice = "start the nodes that are down, or run `jaco apply` again";
                 advised(ErrorCode::BlobMissing, advice).with("blob", blob)

@@ -97,13 +97,13 @@ impl Exclusion<'_> {
     /// Returns the start of a sentence that the caller completes with hostnames.
     pub(crate) fn described(self) -> String {
         match self {
-            Exclusion::Constraint(constraint) => format!("`{constraint}` is not true of"),
-            Exclusion::Architecture => "its image is not made for the processor of".to_owned(),
+            Exclusion::Constraint(constraint) => format!("constraint `{constraint}` is not satisfied by"),
+            Exclusion::Architecture => "its image does not support the CPU architecture of".to_owned(),
             Exclusion::MissingPath(path) => format!("{path} does not exist on"),
-            Exclusion::OlderCopy(volume) => format!("an older copy of the volume {volume} is in the way on"),
-            Exclusion::DataWaits => "data waits for `jaco node accept-data` on".to_owned(),
-            Exclusion::BeforePreview => "an earlier deployment with its name may have left data on".to_owned(),
-            Exclusion::Undecided => "its paths are being looked for on".to_owned(),
+            Exclusion::OlderCopy(volume) => format!("an outdated copy of volume {volume} blocks placement on"),
+            Exclusion::DataWaits => "data is waiting for `jaco node accept-data` on".to_owned(),
+            Exclusion::BeforePreview => "an earlier deployment with the same name may have left data on".to_owned(),
+            Exclusion::Undecided => "its host paths are still being checked on".to_owned(),
         }
     }
 }

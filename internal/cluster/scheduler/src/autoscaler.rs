@@ -174,12 +174,11 @@ impl Demand {
             current.min((exact / (1.0 - TOLERANCE)).ceil() as u32)
         };
         let (wanted, reason) = match (current, self.has_requests) {
-            (0, true) => (1, "a request has arrived".to_owned()),
+            (0, true) => (1, "a request arrived".to_owned()),
             (_, false) if settings.min == 0 && by_load <= 1 => (0, "no requests".to_owned()),
-            _ => (
-                by_load.max(1),
-                format!("{target} at {:.0} % of its target", exact * 100.0 / f64::from(current.max(1))),
-            ),
+            _ => {
+                (by_load.max(1), format!("{target} at {:.0}% of its target", exact * 100.0 / f64::from(current.max(1))))
+            }
         };
         (wanted.max(self.floor.min(current)).max(settings.min).min(settings.max), reason)
     }

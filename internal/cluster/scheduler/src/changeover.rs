@@ -105,7 +105,9 @@ impl<'a> Changeover<'a> {
         }
         if self.would_regain_host_access(view) {
             return Some(
-                "the revision before reaches the host, and the identity that made this one may not".to_owned(),
+                "the last stable revision has host access, and the identity that created the active revision lacks \
+                 that permission"
+                    .to_owned(),
             );
         }
         None

@@ -291,7 +291,7 @@ impl<'a> DeploymentPlanner<'a> {
         if let Err(obstacle) = &aborted {
             for rollout in failed {
                 rollout.state = RolloutState::Paused;
-                rollout.reason += &format!("; there is no way back: {obstacle}");
+                rollout.reason += &format!("; cannot roll back: {obstacle}");
             }
         }
         aborted.ok()

@@ -18,7 +18,7 @@ const ENGINE_WAIT: u32 = 2;
 /// How long a node must be able to serve before its eviction ends. A restarted daemon takes over 10 s to detect a
 /// blocked mesh again.
 const RECOVERY_WAIT: Duration = Duration::from_secs(20);
-const EVICTED: &str = "the replicas that may move start on other nodes";
+const EVICTED: &str = "replicas that can be rescheduled start on other nodes";
 
 /// One leader's knowledge of the nodes that cannot serve. Times are on the leader's own clock.
 #[derive(Debug, Default)]

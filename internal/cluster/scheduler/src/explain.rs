@@ -135,19 +135,19 @@ fn why_there(record: &ReplicaDesired, request: &PlacementRequest<'_>) -> String 
         return format!("That is {}.", by.described());
     }
     match (record.role, &request.service.placement) {
-        (ReplicaRole::OldCopy, _) => "It serves there until the replica runs on its new node.",
-        (ReplicaRole::Spare, _) => "It stands in for a replica whose node is silent, or has often been lately.",
+        (ReplicaRole::OldCopy, _) => "It keeps serving there until the replica is running on its new node.",
+        (ReplicaRole::Spare, _) => "It is a standby for a replica whose node is unresponsive or unstable.",
         (ReplicaRole::Run | ReplicaRole::EndedRun, _) => {
-            "A run goes to the node with its job's data, or else to the least loaded one."
+            "A job run is placed on the node that stores the job's data, or else on the least loaded node."
         }
         (ReplicaRole::Current, Placement::Spread) => {
-            "Of the nodes that could take it, that one had the fewest replicas of the service, and then the fewest of \
-             all."
+            "Of the eligible nodes, this node had the fewest replicas of the service, with ties broken by the \
+             fewest replicas overall."
         }
         (ReplicaRole::Current, Placement::Pack) => {
-            "Of the nodes that could take it, that one had the most replicas of the service (`placement: pack`)."
+            "Of the eligible nodes, this node had the most replicas of the service (`placement: pack`)."
         }
-        (ReplicaRole::Current, Placement::Hosts(_)) => "The service's `hosts` name that node.",
+        (ReplicaRole::Current, Placement::Hosts(_)) => "The node is listed in the service's `hosts`.",
         (ReplicaRole::Current, Placement::Global) => "The service runs on every node.",
     }
     .to_owned()
@@ -165,7 +165,7 @@ fn last_move(view: &View, record: &ReplicaDesired) -> Option<String> {
     let event = view.audit().rfind(concerns).filter(|event| has(event, "dst", record.hostname.as_str()))?;
     let left = event.payload.get("left_behind").map(|names| format!(" It left {names} behind.")).unwrap_or_default();
     Some(format!(
-        "It moved there from {} ({}).{left}",
+        "It was rescheduled from {} ({}).{left}",
         event.payload.get("src")?,
         event.payload.get("reason")?.replace('_', " ")
     ))
@@ -223,7 +223,7 @@ pub fn staying(view: &View, node: NodeId) -> BTreeMap<ReplicaId, String> {
                 let companion =
                     survey.companion(name, &replica.index).filter(|companion| staying.contains_key(&companion.id));
                 let reason = companion
-                    .map(|companion| format!("it must run beside {}", companion.id))
+                    .map(|companion| format!("it must be co-located with {}", companion.id))
                     .or_else(|| why_it_stays(&cluster, &survey, replica));
                 staying.extend(reason.map(|reason| (replica.id.clone(), reason)));
             }
@@ -240,11 +240,11 @@ fn why_it_stays(cluster: &Cluster<'_>, survey: &Survey<'_>, replica: &ReplicaDes
         _ if request.service.reschedule == Reschedule::Never && !cluster.is_forced(replica.node) => {
             "it has `reschedule: never`"
         }
-        _ if !may_move(cluster, request.service, replica) => "its data is there",
-        Some((_, BoundBy::Data)) => "its data is there",
-        Some((_, BoundBy::Services)) => "it shares a volume or a network with a replica that stays",
+        _ if !may_move(cluster, request.service, replica) => "its data is on this node",
+        Some((_, BoundBy::Data)) => "its data is on this node",
+        Some((_, BoundBy::Services)) => "it shares a volume or a network with a replica that cannot be rescheduled",
         None if cluster.eligible().any(|node| request.refusal(cluster, node).is_none()) => return None,
-        None => return Some(format!("no other node takes it; see `jaco explain {}`", replica.id)),
+        None => return Some(format!("no other node is eligible; see `jaco explain {}`", replica.id)),
     };
     Some(reason.to_owned())
 }

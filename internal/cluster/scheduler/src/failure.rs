@@ -21,9 +21,9 @@ pub(crate) fn cause(observed: &ReplicaObserved) -> String {
     match (observed.details.get("exit_code"), &observed.message) {
         (Some(_), _) if observed.details.contains_key("oom_killed") => "it ran out of memory".to_owned(),
         (Some(_), _) if observed.details.contains_key(CUT_OFF_DETAIL) => {
-            "a signal has cut it off, as `docker stop` sends one".to_owned()
+            "it was terminated by a signal, for example from `docker stop`".to_owned()
         }
-        (Some(code), _) => format!("its process ended with exit code {code}"),
+        (Some(code), _) => format!("it exited with code {code}"),
         (None, Some(message)) if !observed.awaits_health() => message.chars().take(MESSAGE_CHARACTERS).collect(),
         (None, _) => "it did not become healthy in time".to_owned(),
     }
@@ -41,7 +41,7 @@ pub(crate) fn of_replica(observed: &ReplicaObserved) -> Failure {
 
 pub(crate) fn of_answers(found: &jaco_types::MoreErrors) -> Failure {
     let details = [("route".to_owned(), found.route.clone())].into();
-    Failure { reason: format!("{found}, above its `max_5xx`"), details }
+    Failure { reason: format!("{found}, which exceeds its `max_5xx`"), details }
 }
 
 /// Returns a failure if no node can open a published port.
@@ -55,7 +55,7 @@ pub(crate) fn of_port(view: &View, port: &PublishedPort) -> Option<Failure> {
     let mut heard = view.list::<NodeStatus>().filter(|status| !status.is_silent()).peekable();
     (heard.peek().is_some() && heard.all(is_taken)).then(|| Failure {
         reason: format!(
-            "no node can open the port {}/{}: another program uses it",
+            "no node can open port {}/{}: it is in use by another process",
             port.host_port,
             port.protocol.as_str()
         ),

@@ -35,7 +35,7 @@ const NAMED: usize = 20;
 fn join<'a>(names: impl IntoIterator<Item = &'a str>) -> String {
     let names: Vec<&str> = names.into_iter().collect();
     let shown = names.iter().take(NAMED).copied().collect::<Vec<_>>().join(",");
-    if names.len() > NAMED { format!("{shown},… ({} in all)", names.len()) } else { shown }
+    if names.len() > NAMED { format!("{shown},… ({} total)", names.len()) } else { shown }
 }
 
 /// Returns the replicas assigned to a node, excluding the old copies of replicas that are being rescheduled off it.

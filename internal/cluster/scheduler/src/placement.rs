@@ -227,12 +227,12 @@ pub(crate) fn shortage(request: &PlacementRequest<'_>, cluster: &Cluster<'_>, un
     let message = match (&lack, &bound) {
         (Some(lack), _) => Some(not_enough(lack, bound.as_deref())),
         (None, _) if ready.is_empty() && !refused.is_empty() => Some(exclusions(cluster, excluded)),
-        (None, Some(node)) if ready.is_empty() => Some(format!("it waits for {node}")),
+        (None, Some(node)) if ready.is_empty() => Some(format!("it is waiting for {node}")),
         (None, _) if ready.is_empty() => None,
         (None, _) => service
             .node_rules
             .max_replicas_per_node
-            .map(|most| format!("max_replicas_per_node is {most}, and each possible node has that many")),
+            .map(|most| format!("every candidate node has reached max_replicas_per_node ({max})")),
     };
     let (requested, eligible, missing) = match &service.placement {
         Placement::Hosts(hosts) => {
@@ -266,5 +266,5 @@ fn join<'h>(hosts: impl IntoIterator<Item = &'h Hostname>) -> String {
     const SHOWN: usize = 20;
     let names: Vec<&str> = hosts.into_iter().map(Hostname::as_str).collect();
     let shown = names.iter().take(SHOWN).copied().collect::<Vec<_>>().join(",");
-    if names.len() > SHOWN { format!("{shown},… ({} in all)", names.len()) } else { shown }
+    if names.len() > SHOWN { format!("{shown},… ({} total)", names.len()) } else { shown }
 }

@@ -123,7 +123,7 @@ impl Move<'_> {
             ("dst_pressure_before", dst.before.level()),
             ("dst_pressure_after", dst.after.level()),
         ];
-        [names.map(|(key, name)| (key, name.to_owned())), figures.map(|(key, figure)| (key, format!("{figure:.2}")))]
+        [names.map(|(key, name)| (key, name.to_owned())), figures.map(|(key, value)| (key, format!("{value:.2}")))]
             .concat()
     }
 }

@@ -36,8 +36,8 @@ pub(crate) enum BoundBy {
 impl BoundBy {
     pub(crate) fn described(self) -> &'static str {
         match self {
-            BoundBy::Data => "where its data is",
-            BoundBy::Services => "where the services run that it shares a network or a volume with",
+            BoundBy::Data => "where its data is stored",
+            BoundBy::Services => "where the services that share a network or volume with it are running",
         }
     }
 }
@@ -65,18 +65,18 @@ impl PlacementRequest<'_> {
             Some(format!("{}: {reason} ({remedy})", node.hostname))
         });
         let mut named: Vec<String> = lines.by_ref().take(NAMED).collect();
-        named.extend(lines.next().map(|_| "`jaco explain` has the other nodes".to_owned()));
+        named.extend(lines.next().map(|_| "run `jaco explain` for the other nodes".to_owned()));
         named.join("; ")
     }
 
     fn by_rules(&self, cluster: &Cluster<'_>, node: &ClusterNode<'_>) -> Option<Refusal> {
         let host = node.hostname;
         if matches!(&self.service.placement, Placement::Hosts(hosts) if !hosts.contains(host)) {
-            return refused("it is not in the service's `hosts`", "add it in jaco.yaml");
+            return refused("it is not in the service's `hosts`", "add it to `hosts` in jaco.yaml");
         }
         match self.excluded.get(&node.id) {
             Some(Exclusion::Constraint(constraint)) => refused(
-                format!("`{constraint}` is not true of it"),
+                format!("it does not satisfy the constraint `{constraint}`"),
                 match (&constraint.label, constraint.equals) {
                     (Some(label), true) => format!("jaco node label {host} {label}={}", constraint.value),
                     (Some(label), false) => format!("jaco node label {host} {label}-"),
@@ -84,23 +84,26 @@ impl PlacementRequest<'_> {
                 },
             ),
             Some(Exclusion::Architecture) => refused(
-                "the image is not made for its processor".to_owned(),
-                "build the image for this architecture too",
+                "the image does not support its CPU architecture".to_owned(),
+                "also build the image for this architecture",
             ),
-            Some(Exclusion::MissingPath(path)) => refused(format!("{path} does not exist there"), "create it"),
-            Some(Exclusion::OlderCopy(volume)) => refused(
-                format!("it has an older copy of the volume {volume}, or a diverged one"),
-                "`jaco volume list` shows which, `jaco volume use` takes it",
-            ),
-            Some(Exclusion::DataWaits) => {
-                refused("it was put back, and its data is not accepted yet", format!("jaco node accept-data {host}"))
+            Some(Exclusion::MissingPath(path)) => {
+                refused(format!("host path {path} does not exist on it"), "create the path")
             }
+            Some(Exclusion::OlderCopy(volume)) => refused(
+                format!("it has an outdated or diverged copy of volume {volume}"),
+                "check the copy with `jaco volume list`; select it with `jaco volume use`",
+            ),
+            Some(Exclusion::DataWaits) => refused(
+                "it was restored from a snapshot, and its data has not been accepted yet",
+                format!("jaco node accept-data {host}"),
+            ),
             Some(Exclusion::BeforePreview) => refused(
-                "an earlier deployment with this name may have left data there",
-                "`jaco volume list` shows it; without any, the node takes the preview in a moment",
+                "an earlier deployment with this name may have left data on it",
+                "check `jaco volume list`; if there is no such data, the node accepts the preview shortly",
             ),
             Some(Exclusion::Undecided) => {
-                refused("the nodes have not looked for its paths yet", "they do after the apply")
+                refused("the nodes have not checked the service's host paths yet", "they check them after the apply")
             }
             None => {
                 let (only, by) = self.bound.filter(|(only, _)| *only != node.id)?;
@@ -108,10 +111,10 @@ impl PlacementRequest<'_> {
                     return refused("its data was on a node that has left the cluster", "see `jaco volume list`");
                 };
                 let remedy = match by {
-                    BoundBy::Data => "`jaco volume move` brings the data along",
+                    BoundBy::Data => "move the data with `jaco volume move`",
                     BoundBy::Services => "move those services",
                 };
-                refused(format!("the replica must be on {}, {}", only.hostname, by.described()), remedy)
+                refused(format!("the replica must run on {}, {}", only.hostname, by.described()), remedy)
             }
         }
     }
@@ -119,23 +122,25 @@ impl PlacementRequest<'_> {
     fn by_room(&self, node: &ClusterNode<'_>) -> Option<Refusal> {
         let count = self.counts.get(&node.id).copied().unwrap_or(0);
         if count > 0 && matches!(self.service.placement, Placement::Hosts(_) | Placement::Global) {
-            return refused("it has its one replica of the service", "add a host");
+            return refused("it already runs the one replica of the service that each host may have", "add a host");
         }
         if let Some(most) = self.service.node_rules.max_replicas_per_node.filter(|most| count >= *most as usize) {
             return refused(
-                format!("it has {count} of the service, and max_replicas_per_node is {most}"),
-                "raise that, or add a node",
+                format!("it has reached max_replicas_per_node ({count} of {max})"),
+                "raise the limit, or add a node",
             );
         }
         let lack = node.lack(&Need::of(self.service))?;
         let remedy = match lack.resource.as_str() {
-            _ if !lack.never_fits() => format!("free {} there, or reserve less", lack.amount(lack.wanted - lack.free)),
-            CPUS | MEMORY => format!("reserve {} at most", lack.amount(lack.free)),
-            generic => format!("`resources: {{{generic}: {}}}` in its jacod.yaml", lack.wanted),
+            _ if !lack.never_fits() => {
+                format!("free up {} on the node, or reserve less", lack.amount(lack.wanted - lack.free))
+            }
+            CPUS | MEMORY => format!("reserve at most {}", lack.amount(lack.free)),
+            generic => format!("set `resources: {{{generic}: {}}}` in its jacod.yaml", lack.wanted),
         };
         refused(
             format!(
-                "the replica reserves {}, and {} of {} is free",
+                "the replica reserves {}, but only {} of {} is free",
                 lack.wanted_text(),
                 lack.amount(lack.free),
                 lack.amount(lack.total)
@@ -156,5 +161,5 @@ fn by_state(cluster: &Cluster<'_>, node: &ClusterNode<'_>) -> Option<Refusal> {
     if node.eligible {
         return None;
     }
-    refused(format!("its status is {}", node.state), format!("see `jaco doctor` on {host}"))
+    refused(format!("its status is {}", node.state), format!("run `jaco doctor` on {host}"))
 }

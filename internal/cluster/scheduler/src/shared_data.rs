@@ -49,8 +49,8 @@ fn of_files(spec: &DeploymentSpec) -> Vec<(String, String)> {
         let on_a_share = [one, other].iter().all(|service| service.placement.is_free() && !follows_paths(service));
         if !(on_same_hosts || on_a_share || (follows_paths(one) && follows_paths(other))) {
             let text = format!(
-                "{name} and {other_name} share {path}, but `hosts` or `reschedule: always` may put them on different nodes, \
-                 where each has a path of its own; give both the same"
+                "{name} and {other_name} share {path}, but `hosts` or `reschedule: always` may place them on \
+                 different nodes, where they would see different files; give both services the same setting"
             );
             warnings.push((format!("{name} {other_name}"), text));
         }
@@ -69,8 +69,9 @@ fn of_files(spec: &DeploymentSpec) -> Vec<(String, String)> {
         });
         let Some((data, other)) = cause else { continue };
         let text = format!(
-            "all replicas of {name} run on one node, because it shares {data} with {other}. To spread them, keep that data in a \
-             database or an object store, or bind a network share with `reschedule: always`"
+            "all replicas of {name} run on one node, because the service shares {data} with {other}; to spread \
+             them, store that data in a database or an object store, or bind-mount a network share and set \
+             `reschedule: always`"
         );
         warnings.push((name.to_string(), text));
     }
@@ -96,8 +97,9 @@ fn shared_by_accident(spec: &DeploymentSpec, (name, service): Service<'_>) -> Op
     let has_node = |data: &str| Placeholder::find(data).any(|(_, found)| found == Placeholder::Node);
     let data = written.find(|data| has_node(data) && !Placeholder::is_numbered(data))?;
     let text = format!(
-        "replicas of {name} that meet on a node, as after a drain or a lost node, write to the same {data}, which ruins a database. \
-         Put `{{{{ .Replica.Index }}}}` into that name, or set `max_replicas_per_node: 1`"
+        "if replicas of {name} end up on the same node, for example after a drain or a node failure, they all write \
+         to {data}, which would corrupt a database; add `{{{{ .Replica.Index }}}}` to that name, or set \
+         `max_replicas_per_node: 1`"
     );
     Some((format!("{name} meets"), text))
 }
@@ -118,7 +120,8 @@ fn volumes_to_leave(spec: &DeploymentSpec, (name, service): Service<'_>) -> Vec<
     });
     let warning = |volume| {
         let text = format!(
-            "{name} has `reschedule: always`: when its node is down or drained, it goes on without the data in {volume}"
+            "{name} has `reschedule: always`: if its node is down or drained, it restarts on another node without \
+             the data in {volume}"
         );
         (format!("{name} {volume}"), text)
     };
@@ -140,8 +143,8 @@ fn running_apart(view: &View, spec: &DeploymentSpec) -> Vec<String> {
         if follows_paths(one) && follows_paths(other) && !here.is_empty() && !there.is_empty() && here != there {
             let [here, there] = [here, there].map(|hosts| Vec::from_iter(hosts).join(", "));
             warnings.push(format!(
-                "{name} runs on {here} and {other_name} on {there}, so each has its own {path}. Nothing is moved \
-                 for that: bring the files together, and pin both to that node"
+                "{name} runs on {here} and {other_name} runs on {there}, so each has its own {path}; JACO does not \
+                 reschedule them for this, so merge the files on one node and pin both services to it"
             ));
         }
     }
@@ -163,8 +166,9 @@ fn drawn_by_others(view: &View, spec: &DeploymentSpec) -> Vec<String> {
         let (path, (writer, node)) =
             new_paths.find_map(|(path, _)| Some((path, foreign_writers(view, spec, (name, path)).next()?)))?;
         Some(format!(
-            "replicas of {name} go to {}, because it binds {path}, and {}/{} writes there. If each node has its own, or all see \
-             the same share, say so with `reschedule: always`",
+            "replicas of {name} are scheduled on {}, because the service bind-mounts {path} and {}/{} writes to it \
+             there; if each node has its own files there, or all nodes see the same network share, set `reschedule: \
+             always`",
             node_name(view, node),
             writer.deployment,
             writer.service

@@ -146,7 +146,7 @@ impl Change<'_> {
     fn on_twin(&self) -> Option<String> {
         let (other, data) = self.new_twin(|_| true)?;
         Some(format!(
-            "{other} and {} run the same database on {data}, which corrupts it; give each a volume of its own",
+            "{other} and {} run the same database on {data}, which will corrupt it; give each service its own volume",
             self.name
         ))
     }
@@ -187,12 +187,12 @@ impl Change<'_> {
                         false if self.spec.holds_its_data(source) => WrittenKind::Volume,
                         false => WrittenKind::Outside,
                     };
-                    (format!("the volume {}", self.spec.volume_source(source)), kind)
+                    (format!("volume {}", self.spec.volume_source(source)), kind)
                 }
                 Mount::Bind { source, .. } if is_data_path(source) => {
                     let kind =
                         if Placeholder::is_numbered(source) { WrittenKind::PerReplica } else { WrittenKind::Outside };
-                    (format!("the path {source}"), kind)
+                    (format!("host path {source}"), kind)
                 }
                 Mount::Anonymous { .. } => return Some(anonymous(mount.target())),
                 Mount::Bind { .. } | Mount::Tmpfs(_) | Mount::Project(_) => return None,
@@ -230,9 +230,10 @@ impl Change<'_> {
             let is_database = self.is_database(&data);
             match data.kind {
                 WrittenKind::Volume | WrittenKind::Outside if is_database && !exists && !is_global => Some(format!(
-                    "the replicas of {name} do not form one database: each node has its own copy of {what}, and replicas on \
-                     one node share its files. Run one replica. If the program replicates itself, give each replica a volume \
-                     by a `name:` with `{{{{ .Replica.Index }}}}`"
+                    "the replicas of {name} do not form a single database: each node has its own copy of {what}, \
+                     and replicas on the same node share its files. Run one replica or, if the database handles \
+                     replication itself, give each replica its own volume with a `name:` that contains `{{{{ \
+                     .Replica.Index }}}}`"
                 )),
                 // A new global service, or a new service with placeholders or anonymous volumes, is designed to have
                 // separate data per replica.
@@ -240,18 +241,20 @@ impl Change<'_> {
                 WrittenKind::Volume if !exists && is_global => None,
                 WrittenKind::PerReplica if grows_further => None,
                 WrittenKind::PerReplica | WrittenKind::Anonymous => Some(format!(
-                    "each new replica of {name} starts empty in {what}; JACO copies no data between replicas"
+                    "each new replica of {name} starts with no data in {what}; JACO does not copy data between \
+                     replicas"
                 )),
                 WrittenKind::Volume if is_database => Some(format!(
-                    "replicas of {name} that meet on a node run on the same files in {what}, which corrupts a database. On any \
-                     other it starts empty, and JACO copies no data between them"
+                    "replicas of {name} on the same node use the same files in {what}, which corrupts a database. \
+                     On any other node, the volume starts empty, and JACO does not copy data between nodes"
                 )),
                 WrittenKind::Volume => Some(format!(
-                    "the replicas of {name} share {what} only on one node. On any other it starts empty, and JACO copies no \
-                     data between them"
+                    "the replicas of {name} share {what} only if they run on the same node. On any other node, the \
+                     volume starts empty, and JACO does not copy data between nodes"
                 )),
                 WrittenKind::Outside => Some(format!(
-                    "the replicas of {name} all write to {what}. Unless that is a network share, each node has other files there"
+                    "all replicas of {name} write to {what}; unless it is a network share, each node has different \
+                     files there"
                 )),
             }
         };
@@ -274,12 +277,12 @@ impl Change<'_> {
         let warning = |copy: &VolumeCopy| {
             let (volume, host) = (copy.name(), node_name(self.view, copy.node));
             let how_to_read = match can_be_opened_unused(self.spec, copy) {
-                true => format!(". To copy it back, run `jaco volume open {volume} --node {host} --as NAME`"),
+                true => format!(". To copy the data back, run `jaco volume open {volume} --node {host} --as NAME`"),
                 false => String::new(),
             };
             format!(
-                "no replica of {} will see what was written to {volume} on {host}; the data stays there, and is used again after \
-                 a scale up{how_to_read}",
+                "no replica of {} will see the data in {volume} on {host}; the data stays there and is reused when \
+                 you scale up{how_to_read}",
                 self.name
             )
         };

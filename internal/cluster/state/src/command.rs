@@ -201,7 +201,7 @@ impl Command {
             return Err(EntryError::Unknown { what: "field" });
         }
         if message.request_id.as_ref().is_some_and(|id| token(&id.token).is_none()) {
-            return Err(EntryError::Malformed { reason: "a request token has not 16 bytes".to_owned() });
+            return Err(EntryError::Malformed { reason: "a request token is not 16 bytes long".to_owned() });
         }
         Ok(Command { message, size: given, growth: None })
     }
@@ -259,10 +259,13 @@ pub struct Entry {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum EntryError {
     /// The bytes do not start with an entry header.
-    #[error("these bytes are not a log entry of JACO")]
+    #[error("the data is not a JACO log entry")]
     NotAnEntry,
     /// A newer version wrote the entry.
-    #[error("the log entry has format {found}, and this version reads up to {supported}: run a newer jacod")]
+    #[error(
+        "the log entry has format version {found}, but this jacod supports only up to version {supported}; upgrade \
+         jacod"
+    )]
     NewerFormat {
         /// The entry's format version.
         found: u16,
@@ -270,13 +273,13 @@ pub enum EntryError {
         supported: u16,
     },
     /// This version does not recognize part of the entry, and must not apply the rest without it.
-    #[error("the log entry has a {what} that this version does not know: run a newer jacod")]
+    #[error("the log entry contains a {what} that this version does not support; upgrade jacod")]
     Unknown {
         /// Which part.
         what: &'static str,
     },
     /// The entry is corrupt.
-    #[error("the log entry is damaged: {reason}")]
+    #[error("the log entry is corrupt: {reason}")]
     Malformed {
         /// What is wrong with the entry.
         reason: String,
@@ -302,7 +305,7 @@ impl Entry {
         bytes.advance(MAGIC.len());
         match bytes.get_u16_le() {
             ENTRY_FORMAT => {}
-            0 => return Err(EntryError::Malformed { reason: "format 0 does not exist".to_owned() }),
+            0 => return Err(EntryError::Malformed { reason: "invalid format version 0".to_owned() }),
             found => return Err(EntryError::NewerFormat { found, supported: ENTRY_FORMAT }),
         }
         let stamp = Stamp { incarnation: bytes.get_u64_le(), time_ms: bytes.get_u64_le() };

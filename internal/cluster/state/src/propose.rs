@@ -9,7 +9,7 @@ use crate::transaction::Check;
 pub enum ProposeError {
     /// A check failed, and nothing was written. To retry, wait until this node's view has reached `index`, and
     /// recompute the transaction.
-    #[error("a check did not hold at index {index}: {failed}")]
+    #[error("precondition failed at index {index}: {failed}")]
     Refused {
         /// The first check that failed.
         failed: Check,
@@ -17,10 +17,10 @@ pub enum ProposeError {
         index: u64,
     },
     /// The request ID is so old that the store no longer knows whether it was committed. This attempt wrote nothing.
-    #[error("the request id is older than the store remembers")]
+    #[error("the request ID has expired")]
     RequestTooOld,
     /// The transaction exceeds a limit, and was not proposed.
-    #[error("the transaction has {size} {unit}; the limit is {limit}")]
+    #[error("the transaction has {size} {unit}, which exceeds the limit of {limit}")]
     TooLarge {
         /// The unit of the limit: `bytes` or `writes`.
         unit: &'static str,
@@ -30,7 +30,7 @@ pub enum ProposeError {
         limit: usize,
     },
     /// The transaction would grow the store beyond its quota, and was not proposed.
-    #[error("the store has {used} bytes of records, {added} more would be over its quota of {quota}")]
+    #[error("the cluster state uses {used} bytes, and {added} more would exceed its quota of {quota} bytes")]
     QuotaExceeded {
         /// The size of all records in bytes.
         used: u64,
@@ -40,7 +40,7 @@ pub enum ProposeError {
         quota: u64,
     },
     /// A record could not be encoded, so the transaction was not proposed.
-    #[error("{kind:?} {key:?} cannot be stored: {reason}")]
+    #[error("cannot store {kind:?} {key:?}: {reason}")]
     Unencodable {
         /// Kind of the record.
         kind: Kind,
@@ -50,17 +50,17 @@ pub enum ProposeError {
         reason: String,
     },
     /// An election is in progress. The transaction was not written.
-    #[error("the cluster has no leader at the moment")]
+    #[error("the cluster currently has no leader")]
     NoLeader,
     /// This node cannot reach a quorum. The transaction was not written.
-    #[error("this side of the cluster has no majority")]
+    #[error("this node cannot reach a quorum")]
     QuorumLost,
     /// The reserved log space is exhausted. The transaction was not written.
-    #[error("the leader's disk has no room for the log")]
+    #[error("the leader does not have enough disk space for the Raft log")]
     DiskFull,
     /// The leader rejected the transaction, because its sender is not (or no longer) allowed to write these records. It
     /// was not written.
-    #[error("the leader refused the change: {reason}")]
+    #[error("the leader rejected the change: {reason}")]
     NotPermitted {
         /// Which change was not allowed, and why.
         reason: String,
@@ -69,10 +69,10 @@ pub enum ProposeError {
     #[error("this node was removed from the cluster")]
     NodeRemoved,
     /// The request timed out, or the connection broke, before the outcome was known. The transaction may still commit.
-    #[error("the outcome is not known")]
+    #[error("the outcome of the change is unknown")]
     OutcomeUnknown,
     /// The node is stopping, or its store has stopped.
-    #[error("the store of this node has stopped")]
+    #[error("this node's state store has stopped")]
     Stopped,
 }
 
@@ -82,20 +82,22 @@ impl ProposeError {
         match self {
             ProposeError::Refused { failed, index } => UserError::new(
                 ErrorCode::Conflict,
-                "the cluster's state kept changing under the request; nothing was written, try again",
+                "the request repeatedly conflicted with concurrent changes to the cluster state; nothing was \
+                 changed, try again",
             )
             .with("check", failed)
             .with("index", index),
             ProposeError::RequestTooOld => UserError::new(
                 ErrorCode::Conflict,
-                "the request was first sent too long ago to tell whether it was carried out; nothing was written now: \
-                 look at the state, and send it as a new request if it is still wanted",
+                "the request ID has expired, so it is unknown whether an earlier attempt succeeded; this attempt \
+                 changed nothing. Check the current state, and send a new request if the change is still needed",
             )
             .with("reason", "request_too_old"),
             ProposeError::TooLarge { unit, size, limit } => UserError::new(
                 ErrorCode::RequestTooLarge,
                 format!(
-                    "the change needs {size} {unit} in one step and the limit is {limit}; split it into smaller ones"
+                    "the change needs {size} {unit} in one transaction, but the limit is {limit}; split it into \
+                     smaller changes"
                 ),
             )
             .with("limit", limit)
@@ -104,9 +106,9 @@ impl ProposeError {
             ProposeError::QuotaExceeded { used, added, quota } => UserError::new(
                 ErrorCode::RequestTooLarge,
                 format!(
-                    "the cluster's store has no room for this: {} are in use, and the change with its replicas needs \
-                     {added} bytes more; nothing was written: delete deployments that are not needed any more \
-                     (`jaco delete`), or raise store_quota in jacod.yaml on every node",
+                    "the change would exceed the cluster state's size quota: {} in use, and the change and its \
+                     replicas need {added} more bytes. Nothing was changed; delete unused deployments (`jaco \
+                     delete`), or increase store_quota in jacod.yaml on every node",
                     StoreUsage { bytes: *used, quota: *quota },
                 ),
             )
@@ -115,37 +117,38 @@ impl ProposeError {
             .with("unit", "bytes")
             .with("reason", "store_quota"),
             ProposeError::Unencodable { kind, key, reason } => {
-                UserError::internal(format!("{} {key:?} could not be stored", kind.as_str()), reason)
+                UserError::internal(format!("cannot store {} {key:?}", kind.as_str()), reason)
             }
             ProposeError::NoLeader => UserError::new(
                 ErrorCode::NoLeader,
-                "the cluster is electing a leader; nothing was written, try again in a moment",
+                "the cluster is electing a leader; nothing was changed, try again in a moment",
             ),
             ProposeError::QuorumLost => UserError::new(
                 ErrorCode::QuorumLost,
-                "too few nodes can be reached to change anything; nothing was written: bring nodes back and try again",
+                "this node cannot reach a quorum; nothing was changed. Bring the missing nodes back online and try \
+                 again",
             ),
             ProposeError::DiskFull => UserError::new(
                 ErrorCode::DiskFull,
-                "the leader's disk has no room for the log; nothing was written: free space in its data directory and \
-                 try again",
+                "the leader does not have enough disk space for the Raft log; nothing was changed. Free up space on \
+                 the disk that holds its data directory and try again",
             ),
             ProposeError::NotPermitted { reason } => UserError::new(
                 ErrorCode::PermissionDenied,
-                "the leader refused the change: the identity was revoked, or lacks the role it needs",
+                "the leader rejected the change: the identity was revoked or lacks the required role",
             )
             .with("reason", reason),
             ProposeError::NodeRemoved => UserError::new(
                 ErrorCode::NodeRemoved,
-                "this node was removed from the cluster, so it can change nothing there; ask another one",
+                "this node was removed from the cluster and cannot make changes; send the request to another node",
             ),
             ProposeError::OutcomeUnknown => UserError::new(
                 ErrorCode::OutcomeUnknown,
-                "no answer came in time, so the change may or may not have been made; look at the state, or send the \
-                 same request again",
+                "the request timed out, so the change may or may not have been made; check the current state, or \
+                 retry the same request",
             ),
             ProposeError::Stopped => {
-                UserError::new(ErrorCode::Unreachable, "this node is stopping; try again, or another node")
+                UserError::new(ErrorCode::Unreachable, "this node is shutting down; try again, or use another node")
             }
         }
     }

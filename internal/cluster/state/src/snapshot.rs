@@ -48,10 +48,13 @@ pub struct SnapshotHeader {
 #[derive(Debug, thiserror::Error)]
 pub enum SnapshotError {
     /// The bytes do not start with a snapshot header.
-    #[error("this is not a snapshot of JACO")]
+    #[error("the data is not a JACO snapshot")]
     NotASnapshot,
     /// A newer version wrote the snapshot.
-    #[error("the snapshot has format {found}, and this version reads up to {supported}: run a newer jacod")]
+    #[error(
+        "the snapshot has format version {found}, but this jacod supports only up to version {supported}; upgrade \
+         jacod"
+    )]
     NewerFormat {
         /// The snapshot's format version.
         found: u32,
@@ -59,22 +62,22 @@ pub enum SnapshotError {
         supported: u32,
     },
     /// The snapshot has a field that this version does not recognize.
-    #[error("the snapshot has a field in its {what} that this version does not know: run a newer jacod")]
+    #[error("the snapshot contains an unsupported {what} field; upgrade jacod")]
     Unknown {
         /// Which part.
         what: &'static str,
     },
     /// The snapshot ends prematurely.
-    #[error("the snapshot is cut off")]
+    #[error("the snapshot is truncated")]
     Truncated,
     /// The snapshot is corrupt.
-    #[error("the snapshot is damaged: {reason}")]
+    #[error("the snapshot is corrupt: {reason}")]
     Damaged {
         /// What is wrong with the snapshot.
         reason: String,
     },
     /// Reading from the stream failed.
-    #[error("the snapshot cannot be read")]
+    #[error("cannot read the snapshot")]
     Io(#[source] io::Error),
 }
 
@@ -149,7 +152,7 @@ impl<W: Write> Sink<W> {
     fn frame(&mut self, message: &impl Message) -> io::Result<()> {
         let length = message.encoded_len();
         if length > MAX_FRAME {
-            return Err(io::Error::other(format!("a frame of {length} bytes is over {MAX_FRAME}")));
+            return Err(io::Error::other(format!("frame size of {length} bytes exceeds the limit of {MAX_FRAME}")));
         }
         let short = u32::try_from(length).map_err(io::Error::other)?;
         self.buffer.extend_from_slice(&short.to_le_bytes());
@@ -190,7 +193,7 @@ pub fn read_snapshot(reader: impl Read) -> Result<(StateMachine, SnapshotHeader)
     let bytes = source.finish()?;
     let machine = StateMachine::from_contents(contents);
     if machine.view().incarnation() != incarnation {
-        return Err(damaged("its incarnation is not that of its cluster record"));
+        return Err(damaged("its incarnation ID does not match its cluster record"));
     }
     Ok((machine, SnapshotHeader { incarnation, index: header.index, term: header.term, bytes }))
 }
@@ -205,7 +208,7 @@ fn read_records<R: Read>(
         let stored: StoredRecord = source.frame("record")?;
         let place = (stored.kind, Arc::<str>::from(stored.key.as_str()));
         if last.as_ref().is_some_and(|last| *last >= place) {
-            return Err(damaged("its records are not in order"));
+            return Err(damaged("its records are out of order"));
         }
         if stored.version > header.index {
             return Err(damaged("a record is newer than the snapshot"));
@@ -221,11 +224,11 @@ fn read_requests<R: Read>(source: &mut Source<R>, header: &StoredHeader) -> Resu
     let mut requests = RequestTable::default();
     for _ in 0..header.requests {
         let stored: StoredRequest = source.frame("request")?;
-        let token = token(&stored.token).ok_or_else(|| damaged("a request token has not 16 bytes"))?;
+        let token = token(&stored.token).ok_or_else(|| damaged("a request token is not 16 bytes long"))?;
         let in_order = requests.newest().is_none_or(|newest| newest < stored.index);
         let in_window = stored.index > horizon(header.index) && stored.index <= header.index;
         if !in_order || !in_window || requests.contains(&token) {
-            return Err(damaged("its remembered requests are not in order"));
+            return Err(damaged("its request IDs are out of order"));
         }
         requests.insert(CommittedRequest { index: stored.index, time_ms: stored.time_ms, token, reply: stored.reply });
     }
@@ -234,14 +237,14 @@ fn read_requests<R: Read>(source: &mut Source<R>, header: &StoredHeader) -> Resu
 
 fn read_audit<R: Read>(source: &mut Source<R>, header: &StoredHeader) -> Result<AuditLog, SnapshotError> {
     if header.audit > AUDIT_LIMIT as u64 {
-        return Err(damaged("it has more audit events than are kept"));
+        return Err(damaged("its audit events exceed the retention limit"));
     }
     let mut audit = AuditLog::default();
     for _ in 0..header.audit {
         let stored: StoredAudit = source.frame("audit event")?;
         let place = (stored.raft_index, stored.sequence);
         if audit.newest().is_some_and(|newest| newest >= place) || stored.raft_index > header.index {
-            return Err(damaged("its audit events are not in order"));
+            return Err(damaged("its audit events are out of order"));
         }
         audit.push(Arc::new(AuditRecord {
             time_ms: stored.time_ms,
@@ -287,7 +290,7 @@ impl<R: Read> Source<R> {
         }
         match u32::from_le_bytes(self.array()?) {
             SNAPSHOT_FORMAT => Ok(u64::from_le_bytes(self.array()?)),
-            0 => Err(damaged("format 0 does not exist")),
+            0 => Err(damaged("invalid format version 0")),
             found => Err(SnapshotError::NewerFormat { found, supported: SNAPSHOT_FORMAT }),
         }
     }
@@ -295,12 +298,12 @@ impl<R: Read> Source<R> {
     fn frame<M: Message + Default>(&mut self, what: &'static str) -> Result<M, SnapshotError> {
         let length = u32::from_le_bytes(self.array()?) as usize;
         if length > MAX_FRAME {
-            return Err(damaged(format!("a {what} of {length} bytes is over the limit of {MAX_FRAME}")));
+            return Err(damaged(format!("{what} size of {length} bytes exceeds the limit of {MAX_FRAME}")));
         }
         let mut bytes = vec![0; length];
         self.exact(&mut bytes)?;
         let message =
-            M::decode(Bytes::from(bytes)).map_err(|error| damaged(format!("a {what} is unreadable: {error}")))?;
+            M::decode(Bytes::from(bytes)).map_err(|error| damaged(format!("cannot decode {what}: {error}")))?;
         // The decoder skips unknown fields, so the message is then shorter than the bytes that it was decoded from.
         if message.encoded_len() == length { Ok(message) } else { Err(SnapshotError::Unknown { what }) }
     }
@@ -309,12 +312,12 @@ impl<R: Read> Source<R> {
     fn finish(mut self) -> Result<u64, SnapshotError> {
         let expected = self.crc.clone().finalize();
         if u32::from_le_bytes(self.array()?) != expected {
-            return Err(damaged("its checksum does not match"));
+            return Err(damaged("checksum mismatch"));
         }
         let mut byte = [0];
         match self.exact(&mut byte) {
             Err(SnapshotError::Truncated) => Ok(self.read),
-            Ok(()) => Err(damaged("there are bytes after its end")),
+            Ok(()) => Err(damaged("unexpected data after the end of the snapshot")),
             Err(error) => Err(error),
         }
     }

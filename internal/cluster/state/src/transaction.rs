@@ -39,9 +39,9 @@ impl fmt::Display for Check {
         match self {
             Check::Absent { kind, key } => write!(f, "{} {key:?} must not exist", kind.as_str()),
             Check::Version { kind, key, version } => {
-                write!(f, "{} {key:?} must be as it was at index {version}", kind.as_str())
+                write!(f, "{} {key:?} must be unchanged since index {version}", kind.as_str())
             }
-            Check::Term(term) => write!(f, "the leader of term {term} must still lead"),
+            Check::Term(term) => write!(f, "the leader of term {term} must still be the leader"),
         }
     }
 }

@@ -76,7 +76,7 @@ impl Default for HubLimits {
 
 /// This node has reached its limit on client watchers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("this node already serves {limit} watchers")]
+#[error("this node has reached its limit of {limit} watchers")]
 pub struct TooManyWatchers {
     /// The limit.
     pub limit: usize,
@@ -88,7 +88,7 @@ impl TooManyWatchers {
         UserError::new(
             ErrorCode::RequestTooLarge,
             format!(
-                "this node already serves {} watchers; end some of them, or watch through another node",
+                "this node has reached its limit of {} watchers; close some watches, or connect to another node",
                 self.limit
             ),
         )
@@ -99,7 +99,7 @@ impl TooManyWatchers {
 
 /// The hub was stopped, so no more events will arrive.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("the store has stopped")]
+#[error("the state store has stopped")]
 pub struct HubStopped;
 
 struct State {

@@ -14,7 +14,7 @@ pub(crate) enum FindError {
     #[error(transparent)]
     Unreadable(io::Error),
     /// The directory is not a backup set and contains none.
-    #[error("{} holds no backup: neither {STATE} nor a folder {PREFIX}<time>", .0.display())]
+    #[error("no backup found in {}: it contains neither {STATE} nor a {PREFIX}<time> directory", .0.display())]
     NoBackup(PathBuf),
 }
 

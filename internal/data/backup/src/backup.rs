@@ -86,7 +86,7 @@ pub(crate) async fn back_up(
     let access = backups.access(view)?;
     let began = Instant::now();
     let began_ms = backups.now_ms();
-    report("store", "copying", 0);
+    report("cluster state", "copying", 0);
     let folder = backups.clear_work_folder().await?;
     let left_out = backups.parts().files.write(view, folder).await?;
     let mut store = Outcome { took: began.elapsed(), ..Outcome::default() };
@@ -113,12 +113,12 @@ pub(crate) async fn back_up(
     tokio::try_join!(open, save_volumes)?;
 
     let began = Instant::now();
-    report("store", "sending", 0);
+    report("cluster state", "sending", 0);
     let parts = outcomes.iter().map(|(name, outcome)| (*name, outcome.errors.is_empty(), &outcome.parts[..]));
     let label =
         Label { host: backups.own_host(), time_ms: began_ms, tags: run.tags.of_store(store.errors.is_empty(), parts) };
     let command = Command::SaveCluster(folder.to_owned(), label);
-    let sent = backups.write(&access, &command, &|traffic| report("store", "sending", traffic.read)).await;
+    let sent = backups.write(&access, &command, &|traffic| report("cluster state", "sending", traffic.read)).await;
     if sent.as_ref().is_err_and(|error| failure::is(error, "unread")) {
         // restic kept the snapshot, although its tags claim that it is complete.
         let catalog = backups.catalog(view, &access).await?;

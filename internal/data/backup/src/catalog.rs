@@ -232,13 +232,13 @@ impl Catalog {
     /// Returns the warning for a command that continues with an incomplete listing.
     pub(crate) fn warning(&self) -> Option<String> {
         let cause = self.omission.as_ref()?;
-        Some(format!("restic could not list every snapshot ({cause}), so a newer backup may exist."))
+        Some(format!("restic could not list all snapshots ({cause}), so a newer backup may exist."))
     }
 
     /// Appends that warning to an error, which an unlisted backup may have caused.
     pub(crate) fn qualified(&self, error: UserError) -> UserError {
         let Some(warning) = self.warning() else { return error };
-        UserError { message: format!("{}. Also {}", error.message, warning.trim_end_matches('.')), ..error }
+        UserError { message: format!("{}. Also, {}", error.message, warning.trim_end_matches('.')), ..error }
     }
 
     /// Returns the deployment that created a backed-up volume, if the backup could read its label.

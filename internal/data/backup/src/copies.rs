@@ -257,7 +257,7 @@ pub(crate) fn diverged_note(view: &View, lost: &VolumeCopy, nodes: &[NodeId]) ->
     let (node, writes) =
         nodes.iter().find_map(|node| Some((*node, view.copy_on(&lost.volume, *node)?.divergence()?)))?;
     let (name, host) = (lost.name(), host_of(view, node));
-    Some(format!("{host} has a diverged copy of {name}, with {writes}; {}", Divergence::advice(&name, &host)))
+    Some(format!("{host} has a diverged copy of {name} with {writes}; {}", Divergence::advice(&name, &host)))
 }
 
 #[cfg(test)]

@@ -27,15 +27,18 @@ pub(crate) async fn drill(
     if let Some(key) = &key {
         access.secrets = access.secrets.with_password(&key.reveal());
     }
-    report("repository", "checking it", 0);
+    report("repository", "checking", 0);
     let catalog = backups.catalog(view, &access).await?;
     let newest = catalog.backups.first().ok_or_else(|| catalog.qualified(BackupError::NoneYet.into()))?;
     backups.restic(&access, &Command::Check).await?;
     catalog.check_complete()?;
-    report("store", "restoring it", 0);
-    let with_key = if key.is_some() { ", with the recovery key" } else { "" };
+    report("cluster state", "test-restoring", 0);
+    let with_key = if key.is_some() { " with the recovery key" } else { "" };
     restore_store(backups, &access, &newest.snapshot, key).await?;
-    let mut lines = vec![format!("Restored the store of {}{with_key}.", time_text(newest.taken_at_ms))];
+    let mut lines = vec![format!(
+        "Checked the cluster state backup from {}{with_key}; live data is unchanged.",
+        time_text(newest.taken_at_ms)
+    )];
 
     let mut errors = Vec::new();
     let mut not_saved = Vec::new();
@@ -49,7 +52,7 @@ pub(crate) async fn drill(
             match restore_volumes(backups, view, (name, node), &volumes, report).await {
                 Ok(restored) => lines.extend(restored),
                 Err(error) => {
-                    let message = format!("{name} of {time} was not restored {}", error.message);
+                    let message = format!("the backup of {name} from {time} could not be restored {}", error.message);
                     errors.push(UserError { message, ..error });
                 }
             }
@@ -81,7 +84,7 @@ pub(crate) async fn try_run(
     let backup = catalog.backups.iter().find(|backup| backup.run == run).ok_or(BackupError::NotListed)?;
     let mut failures = Vec::new();
     let mut damaged = BTreeSet::new();
-    report("store", "restoring it", 0);
+    report("cluster state", "test-restoring", 0);
     if let Err(error) = restore_store(backups, &access, &backup.snapshot, None).await {
         if is_damage(&error) {
             damaged.insert(backup.snapshot.clone());
@@ -101,7 +104,7 @@ pub(crate) async fn try_run(
         backups.write(&access, &Command::Tag(Vec::from_iter(damaged), DAMAGED_TAG), &|_| {}).await?;
     }
     for (_, error) in &mut failures {
-        error.message.insert_str(0, "it was saved, but cannot be restored: ");
+        error.message.insert_str(0, "the backup was uploaded but cannot be restored: ");
     }
     Ok(failures)
 }
@@ -155,7 +158,12 @@ async fn restore_volumes(
     let reached = PartCall::open(backups, view, node, name.as_str()).await?.step(order, report).await?;
     let line = |(_, volume): &&Saved| {
         let size = size_text(reached.bytes.get(&volume.volume).copied().unwrap_or(0));
-        format!("Restored {name}/{} of {}, from {}: {size}.", volume.source, volume.host, time_text(volume.saved_at_ms))
+        format!(
+            "Checked the backup of {name}/{} on {} from {} ({size}); live data is unchanged.",
+            volume.source,
+            volume.host,
+            time_text(volume.saved_at_ms)
+        )
     };
     Ok(volumes.iter().map(line).collect())
 }

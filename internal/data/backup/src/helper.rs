@@ -83,7 +83,8 @@ impl Output {
 /// Executes one request. Threads that read the input or the tunnel exit when those close.
 pub fn serve(mut input: impl Read + Send + 'static, output: impl Write + Send + 'static) -> io::Result<()> {
     let (_, order) = frames::read(&mut input)?;
-    let order: Order = serde_json::from_slice(&order).map_err(|_| io::Error::other("the order cannot be read"))?;
+    let order: Order =
+        serde_json::from_slice(&order).map_err(|_| io::Error::other("cannot parse the helper request"))?;
     let output = Output(Arc::new(Mutex::new(output)));
     let folder = tempfile::tempdir_in("/dev/shm")?;
     for (name, content) in &order.files {
@@ -129,7 +130,7 @@ pub fn serve(mut input: impl Read + Send + 'static, output: impl Write + Send + 
     });
     let Some(code) = supervise(child, &output, report, &events) else { return Ok(()) };
     for passing in of_output.into_iter().chain(of_errors) {
-        passing.join().map_err(|_| io::Error::other("the program's output was lost"))??;
+        passing.join().map_err(|_| io::Error::other("the process output was lost"))??;
     }
     if let Some(TunnelEnd::Server(directory)) = &order.tunnel {
         sync_of(directory)?()?;

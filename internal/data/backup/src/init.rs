@@ -49,7 +49,7 @@ pub(crate) async fn init(
         |settings: &BackupSettings| settings.repository == access.address.to_string() && settings.node == host;
     let is_recorded = view.get::<BackupSettings>(CLUSTER_KEY).is_some_and(is_same);
 
-    report("repository", "opening it", 0);
+    report("repository", "opening", 0);
     // The configured repository may be missing only because its disk is not mounted.
     let may_make = !is_recorded || request.anew;
     let Opened { key_hint, is_new } = open_or_make(backups, &access, &key, may_make).await?;
@@ -62,14 +62,14 @@ pub(crate) async fn init(
         results::learn(backups, &view, &backups.catalog(&view, &backups.access(&view)?).await?).await?;
     }
 
-    report("repository", "opening it on each node", 0);
+    report("repository", "checking access from each node", 0);
     let view = backups.current_view().await?;
     let mut warnings = probe_nodes(backups, &view).await;
     warnings
         .extend(status::status(&view, None, false, backups.now_ms()).into_iter().flat_map(|status| status.warnings));
     let place = host.map_or_else(|| access.address.to_string(), |host| format!("{} on {host}", access.address));
     let line =
-        if is_new { format!("Made a repository at {place}.") } else { format!("Opened the repository at {place}.") };
+        if is_new { format!("Created a repository at {place}.") } else { format!("Opened the repository at {place}.") };
     Ok(done(vec![line], warnings))
 }
 
@@ -104,7 +104,7 @@ async fn open_or_make(
     let is_new = failure::is(&refusal, "missing");
     if is_new && !may_make {
         let text = format!(
-            "the cluster's repository is gone from {}; mount its disk, or pass --anew to begin an empty one",
+            "the cluster's repository is missing from {}; mount its disk, or pass --anew to create an empty one",
             access.name()
         );
         return Err(UserError { message: text, ..refusal });

@@ -241,7 +241,7 @@ impl Backups {
             .open_text(settings, &settings.secrets)
             .map_err(|error| AccessError::LoginNotOpened(error.to_string()))?;
         let secrets =
-            serde_json::from_str(text.reveal()).map_err(|_| AccessError::LoginNotOpened("it is no JSON".to_owned()))?;
+            serde_json::from_str(text.reveal()).map_err(|_| AccessError::LoginNotOpened("invalid JSON".to_owned()))?;
         let mut other_node = None;
         if let Some(host) = &settings.node {
             let found = view.list::<Node>().find(|node| node.hostname == *host && !view.is_lost(node.id));
@@ -333,5 +333,5 @@ fn joined(errors: impl IntoIterator<Item = UserError>) -> Option<UserError> {
             messages.push(error.message);
         }
     }
-    Some(UserError { message: messages.join(". Also "), ..first })
+    Some(UserError { message: messages.join(". Also, "), ..first })
 }

@@ -38,7 +38,7 @@ async fn volumes_of(backups: &Backups, node: &Node) -> Vec<v1::Volume> {
     let parts = backups.parts();
     let list = if node.id == parts.node { parts.volumes.disk().list() } else { parts.peers.volumes(node, LIST_LIMIT) };
     let Ok(Ok(volumes)) = tokio::time::timeout(LIST_LIMIT, list).await else {
-        tracing::warn!(host = %node.hostname, "a node has not listed its volumes, so the backup lacks their labels");
+        tracing::warn!(host = %node.hostname, "node did not list its volumes; the backup will not include their labels");
         return Vec::new();
     };
     volumes.into_iter().map(|volume| v1::Volume { host: node.hostname.to_string(), ..volume }).collect()

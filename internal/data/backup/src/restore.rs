@@ -166,13 +166,13 @@ impl Restore<'_> {
         if !second.is_empty()
             && let Some(error) = errors.first_mut()
         {
-            error.message += &format!(". Run `jaco delete {second}` before you try again");
+            error.message += &format!(". Run `jaco delete {second}` before you retry");
         }
         errors.extend(plan.unmet.iter().cloned());
         match joined(errors) {
             Some(error) if lines.is_empty() => Err(error),
             Some(error) => Err(UserError {
-                message: format!("{}. The other volumes of the plan are restored", error.message),
+                message: format!("{}. The other volumes in the plan were restored", error.message),
                 ..error
             }),
             None => Ok(done(lines, Vec::new())),
@@ -182,9 +182,9 @@ impl Restore<'_> {
     fn done_line(&self, view: &View, step: &Step) -> String {
         let (name, host) = (step.copy.name(), copies::host_of(view, step.node));
         if self.request.from_copies {
-            format!("Copied {}/{} of {host} to {name}.", self.request.name, step.saved.source)
+            format!("Copied {}/{} on {host} to {name}.", self.request.name, step.saved.source)
         } else {
-            format!("Restored {name} on {host} as of {}.", time_text(step.saved.saved_at_ms))
+            format!("Restored {name} on {host} from the backup of {}.", time_text(step.saved.saved_at_ms))
         }
     }
 
@@ -243,7 +243,10 @@ impl Restore<'_> {
         if let Some(error) =
             joined(futures_util::future::join_all(replacements).await.into_iter().filter_map(Result::err))
         {
-            let message = format!("{}. Some of its volumes may be replaced, so run the command again", error.message);
+            let message = format!(
+                "{}. Some of its volumes may already have been replaced, so run the command again",
+                error.message
+            );
             return Err(UserError { message, ..error });
         }
         let moved = steps.iter().filter(|step| step.copy.node != step.node);

@@ -113,21 +113,21 @@ fn task(timing: &Timing<'_>, settings: &BackupSettings, is_limited: bool, now_ms
 /// Returns the last error. A scoped caller sees only its code, because the message may name the repository.
 fn reason(timing: &Timing<'_>, is_limited: bool) -> Option<String> {
     let failure = timing.result?.failure.as_ref()?;
-    Some(if is_limited { format!("{}; an admin sees more", failure.code) } else { failure.message.clone() })
+    Some(if is_limited { format!("{}; details require the admin role", failure.code) } else { failure.message.clone() })
 }
 
 fn warning(timing: &Timing<'_>, settings: &BackupSettings, is_limited: bool, now_ms: u64) -> Option<String> {
     let (subject, command) = match &timing.subject {
         BackupSubject::Store => ("backup".to_owned(), "now".to_owned()),
         BackupSubject::Volumes(name) => (format!("backup of {name}"), format!("now {name}")),
-        BackupSubject::Drill => ("drill".to_owned(), "verify".to_owned()),
+        BackupSubject::Drill => ("restore test".to_owned(), "verify".to_owned()),
         BackupSubject::Prune => ("prune of old backups".to_owned(), "prune".to_owned()),
     };
     if let Some(reason) = reason(timing, is_limited) {
-        return Some(format!("the last {subject} has failed: {reason}"));
+        return Some(format!("the last {subject} failed: {reason}"));
     }
     let is_running = timing.result.is_some_and(|result| result.is_running);
-    let advice = if is_running { "it is running".to_owned() } else { format!("run `jaco backup {command}`") };
+    let advice = if is_running { "it is running now".to_owned() } else { format!("run `jaco backup {command}`") };
     (timing.is_overdue(now_ms) && !settings.is_paused).then(|| format!("the {subject} is overdue; {advice}"))
 }
 
@@ -136,7 +136,10 @@ fn beside_repository(settings: &BackupSettings, volumes: &[backup_status::Volume
     let beside = volumes.iter().filter(|volume| volume.host == node.as_str() && !volume.is_left_out);
     let names = Vec::from_iter(beside.map(|volume| volume.name.as_str()));
     (!names.is_empty()).then(|| {
-        format!("{node} has both the repository and {}; if that server is lost, so are their backups", names.join(", "))
+        format!(
+            "{node} stores both the repository and {}; if that server is lost, their backups are lost too",
+            names.join(", ")
+        )
     })
 }
 

@@ -133,7 +133,7 @@ pub(crate) async fn run_due(backups: &Backups) -> Result<(), UserError> {
         }
     };
     if let Err(error) = run(backups, task, Actor::System, std::future::pending(), &|_, _, _| {}).await {
-        tracing::warn!(%error, "a scheduled task on the repository of backups has failed");
+        tracing::warn!(%error, "scheduled task on the backup repository failed");
     }
     Ok(())
 }
@@ -196,9 +196,9 @@ async fn run(
     record(backups, term, actor, |view, transaction| end(view, transaction, &outcomes)).await?;
     ended?;
     let named = |(subject, outcome): (BackupSubject, Outcome)| {
-        let name = subject.deployment().map_or("the store".to_owned(), ToString::to_string);
+        let name = subject.deployment().map_or("the cluster state".to_owned(), ToString::to_string);
         joined(outcome.errors)
-            .map(|error| UserError { message: format!("the backup of {name} has failed: {}", error.message), ..error })
+            .map(|error| UserError { message: format!("the backup of {name} failed: {}", error.message), ..error })
     };
     joined(outcomes.into_iter().filter_map(named)).map_or(Ok(lines), Err)
 }
@@ -241,12 +241,12 @@ async fn work(
 
 fn summary(subject: &BackupSubject, outcome: &Outcome) -> String {
     let new = size_text(outcome.added_bytes);
-    let Some(name) = subject.deployment() else { return format!("Saved the store: {new} new.") };
+    let Some(name) = subject.deployment() else { return format!("Backed up the cluster state: {new} added.") };
     let size = size_text(outcome.volumes.iter().map(|volume| volume.bytes).sum());
     let count = outcome.volumes.len();
     let frozen = Duration::from_millis(outcome.frozen_ms).as_secs_f32();
     format!(
-        "Saved {name}: {count} {}, {size}, {new} new, frozen for {frozen:.1} s.",
+        "Backed up {name}: {count} {}, {size}, {new} added, frozen for {frozen:.1} s.",
         if count == 1 { "volume" } else { "volumes" }
     )
 }

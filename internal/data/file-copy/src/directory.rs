@@ -31,7 +31,7 @@ impl<'a> Directory<'a> {
         for part in path.as_ref().components().filter(|part| *part != Component::CurDir) {
             let is_passable = if_present(whole.symlink_metadata())?.is_none_or(|parent| parent.is_dir());
             if !is_passable || !matches!(part, Component::Normal(_)) {
-                return Err(invalid("the path leaves the directory, or leads through a link"));
+                return Err(invalid("the path escapes the directory or traverses a link"));
             }
             whole.push(part);
         }
@@ -51,7 +51,7 @@ impl<'a> Directory<'a> {
         if !stays_directory {
             let parent = match path.parent() {
                 Some(parent) if path != self.root => parent,
-                Some(_) | None => return Err(invalid("the root is no directory")),
+                Some(_) | None => return Err(invalid("the root is not a directory")),
             };
             fs::create_dir_all(parent)?;
             remove(&path)?;

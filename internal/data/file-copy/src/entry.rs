@@ -112,7 +112,7 @@ impl Entry {
             kind if kind.is_symlink() => EntryKind::Link(root.join(path).read_link()?.into()),
             kind if kind.is_fifo() => EntryKind::Fifo,
             kind if kind.is_socket() => return Ok(None),
-            _ => return Err(invalid("a device cannot be copied")),
+            _ => return Err(invalid("cannot copy a device node")),
         };
         Ok(Some(Entry {
             mode: metadata.mode() & 0o7777,

@@ -22,7 +22,7 @@ pub(crate) fn write_frame(output: &mut impl Write, content: &[u8]) -> io::Result
 pub fn frame_length(head: [u8; 4], max_bytes: usize) -> io::Result<usize> {
     let length = u32::from_be_bytes(head) as usize;
     if length > max_bytes {
-        return Err(invalid("a frame is too large"));
+        return Err(invalid("the frame is too large"));
     }
     Ok(length)
 }

@@ -207,7 +207,7 @@ fn side_by_side<F: Send, R: Send>(
     std::thread::scope(|scope| {
         let mut results = Vec::new();
         for thread in Vec::from_iter((0..threads).map(|_| scope.spawn(work_on_all))) {
-            results.extend(thread.join().unwrap_or_else(|_| Err(io::Error::other("the copy has broken off")))?);
+            results.extend(thread.join().unwrap_or_else(|_| Err(io::Error::other("a copy thread panicked")))?);
         }
         Ok(results)
     })

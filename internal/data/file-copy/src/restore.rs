@@ -29,7 +29,9 @@ pub(crate) fn restore_file(root: &Path, archive: impl Read) -> io::Result<()> {
     exchange(root, archive, |folder| {
         let is_file = folder.join(SINGLE_FILE).symlink_metadata().is_ok_and(|found| found.is_file());
         if !is_file || fs::read_dir(folder)?.count() != 1 {
-            return Err(invalid("this is the archive of a volume, and not of a single file; nothing was changed"));
+            return Err(invalid(
+                "expected the archive of a single file, but this is the archive of a volume; nothing was changed",
+            ));
         }
         copy_metadata(root, folder)
     })

@@ -123,7 +123,7 @@ fn shipped(entry: &Entry, bytes: &[u8]) -> io::Result<Shipped> {
         EntryKind::Directory => Content::Directory,
         EntryKind::Link(target) => Content::Link(target.to_string_lossy().into_owned()),
         EntryKind::HardLink(_) | EntryKind::Fifo => {
-            return Err(invalid("a project has only files, directories and symbolic links"));
+            return Err(invalid("a project can contain only files, directories and symbolic links"));
         }
     };
     Ok(Shipped { content, access: [entry.mode, entry.uid, entry.gid] })

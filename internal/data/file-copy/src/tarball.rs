@@ -151,7 +151,7 @@ pub(crate) fn unpack(root: &Path, input: impl Read) -> io::Result<()> {
 pub(crate) fn read(input: impl Read, mut visit: impl FnMut(&Entry, &mut dyn Read) -> io::Result<()>) -> io::Result<()> {
     read_entries(input, |entry, found| {
         if found.header().entry_type().is_gnu_sparse() {
-            return Err(invalid("a sparse entry is not unpacked here"));
+            return Err(invalid("sparse entries are not supported here"));
         }
         visit(entry, found)
     })
@@ -166,21 +166,21 @@ fn read_entries<R: Read>(
     let mut is_empty = true;
     for found in archive.entries()? {
         is_empty = false;
-        let mut found = found.map_err(|_| invalid("this is no tar archive, or it is cut off"))?;
+        let mut found = found.map_err(|_| invalid("the input is not a tar archive, or is truncated"))?;
         let path: PathBuf = found.path()?.components().filter(|part| *part != Component::CurDir).collect();
         describe(&path, &mut found).and_then(|entry| visit(&entry, &mut found)).map_err(at_path(path))?;
     }
     // The `tar` crate accepts input that ends between two entries. It has not read the second end-of-archive block yet.
     let mut rest = archive.into_inner();
     let mut block = [0; TAR_BLOCK];
-    rest.read_exact(&mut block).map_err(|_| invalid("the archive is cut off"))?;
+    rest.read_exact(&mut block).map_err(|_| invalid("the archive is truncated"))?;
     // It also treats any zero block as the end, such as the start of a disk image.
     while is_zero(&block) && !is_empty {
         if rest.read(&mut block)? == 0 {
             return Ok(());
         }
     }
-    Err(invalid("this is no tar archive, or it is empty or damaged"))
+    Err(invalid("the input is not a tar archive, or is empty or damaged"))
 }
 
 fn describe(path: &Path, found: &mut tar::Entry<'_, impl Read>) -> io::Result<Entry> {
@@ -191,7 +191,7 @@ fn describe(path: &Path, found: &mut tar::Entry<'_, impl Read>) -> io::Result<En
         EntryType::Fifo => EntryKind::Fifo,
         EntryType::Symlink => EntryKind::Link(target),
         EntryType::Link => EntryKind::HardLink(target),
-        _ => return Err(invalid("a device is not unpacked")),
+        _ => return Err(invalid("cannot unpack a device node")),
     };
     let mut attributes = Vec::new();
     let mut exact_time = None;
@@ -205,11 +205,11 @@ fn describe(path: &Path, found: &mut tar::Entry<'_, impl Read>) -> io::Result<En
             exact_time = pax.value().ok().and_then(read_time);
         } else if key.starts_with("GNU.sparse.") {
             // The `tar` crate would return the sparse map as file content.
-            return Err(invalid("a sparse file in the PAX format is not unpacked; use `tar --sparse --format=gnu`"));
+            return Err(invalid("sparse files in the PAX format are not supported; use `tar --sparse --format=gnu`"));
         }
     }
     let header = found.header();
-    let id = |number: u64| u32::try_from(number).map_err(|_| invalid("the owner's number is too large"));
+    let id = |number: u64| u32::try_from(number).map_err(|_| invalid("the user or group ID is too large"));
     let modified = i64::try_from(header.mtime()?).ok().filter(|seconds| *seconds > 0).map(|seconds| (seconds, 0));
     Ok(Entry {
         path: path.into(),

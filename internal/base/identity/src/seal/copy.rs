@@ -29,21 +29,19 @@ const FILE_HEADER: &str = "jaco-seal-key 1";
 #[derive(Debug, thiserror::Error)]
 pub enum CopyError {
     /// The input is not a well-formed copy.
-    #[error("it is not a sealed data key, or a damaged one")]
+    #[error("the encrypted data key is malformed or corrupt")]
     Malformed,
     /// The copy was written by a newer version.
-    #[error("the sealed data key has format {found}, and this version reads {FORMAT}: upgrade this node")]
+    #[error("the encrypted data key has format {found}, but this version reads format {FORMAT}; upgrade this node")]
     Format {
         /// The copy's format version.
         found: u8,
     },
     /// The key or cluster is wrong, or the data was modified. The cipher cannot distinguish these cases.
-    #[error(
-        "the sealed data key does not open with this key: it was made for another key or cluster, or it was changed"
-    )]
+    #[error("cannot decrypt the data key: it was encrypted for a different key or cluster, or has been modified")]
     Refused,
     /// The recipient's public key is weak: anyone could compute the shared secret.
-    #[error("the recipient's public key is not usable")]
+    #[error("the recipient's public key is weak and cannot be used")]
     WeakKey,
     /// The random number generator failed.
     #[error(transparent)]
@@ -74,7 +72,7 @@ impl fmt::Display for SealPublicKey {
 
 impl fmt::Debug for SealPublicKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "SealPublicKey({self})")
+        write!(f, "EncryptionPublicKey({self})")
     }
 }
 
@@ -128,7 +126,7 @@ impl SealSecretKey {
 
 impl fmt::Debug for SealSecretKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "SealSecretKey(public {})", self.public())
+        write!(f, "EncryptionSecretKey(public {})", self.public())
     }
 }
 

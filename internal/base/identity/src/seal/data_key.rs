@@ -31,16 +31,16 @@ pub struct SealedFor<'a> {
 #[derive(Debug, thiserror::Error)]
 pub enum SealError {
     /// The input is not a well-formed encrypted value.
-    #[error("it is not a sealed value, or a damaged one")]
+    #[error("the encrypted value is malformed or corrupt")]
     Malformed,
     /// The value was written by a newer version.
-    #[error("the sealed value has format {found}, and this version reads {FORMAT}: upgrade this node")]
+    #[error("the encrypted value has format {found}, but this version reads format {FORMAT}; upgrade this node")]
     Format {
         /// The value's format version.
         found: u8,
     },
     /// This node does not have the data key that encrypted the value.
-    #[error("the sealed value needs data key {epoch}, which this node does not have")]
+    #[error("the encrypted value requires data key {epoch}, which this node does not have")]
     UnknownEpoch {
         /// The epoch of that key.
         epoch: u64,
@@ -49,10 +49,10 @@ pub enum SealError {
     #[error("this node has no data key yet")]
     NoKey,
     /// The key or context is wrong, or the data was modified. The cipher cannot distinguish these cases.
-    #[error("the sealed value does not open: it was changed, or it belongs to another record")]
+    #[error("cannot decrypt the value: it has been modified, or belongs to another record")]
     Refused,
     /// The value is too large for the cipher.
-    #[error("the value is too large to be sealed")]
+    #[error("the value is too large to encrypt")]
     TooLarge,
     /// The random number generator failed.
     #[error(transparent)]

@@ -23,21 +23,22 @@ const GROUP: usize = 7;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RecoveryKeyError {
     /// The number of characters is wrong.
-    #[error("the recovery key has {found} characters, and {CHARACTERS} are expected (spaces and hyphens do not count)")]
+    #[error("the recovery key must have {CHARACTERS} characters, got {found} (not counting spaces and hyphens)")]
     Length {
         /// The actual number of characters.
         found: usize,
     },
     /// A character is not in the recovery key alphabet.
     #[error(
-        "character {position} of the recovery key cannot be: it has digits and letters, without U; give the key alone, with no other text"
+        "character {position} of the recovery key is invalid: only digits and letters other than U are allowed; \
+         enter the key without any other text"
     )]
     Character {
         /// The character's 1-based position, not counting spaces and hyphens.
         position: usize,
     },
     /// The checksum does not match.
-    #[error("the recovery key has a typing error: its checksum does not match")]
+    #[error("the recovery key's checksum does not match; check it for typos")]
     Checksum,
 }
 

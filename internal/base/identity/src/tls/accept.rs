@@ -38,19 +38,19 @@ pub struct ServerOptions {
 #[derive(Debug, thiserror::Error)]
 pub enum AcceptError {
     /// The handshake timed out.
-    #[error("the TLS handshake did not end within {after:?}")]
+    #[error("TLS handshake timed out after {after:?}")]
     Timeout {
         /// The timeout.
         after: Duration,
     },
     /// The connection was lost.
-    #[error("the connection broke during the TLS handshake")]
+    #[error("connection lost during the TLS handshake")]
     Io(#[source] io::Error),
     /// The peer's certificate was rejected.
-    #[error("the peer was refused: {0}")]
+    #[error("peer verification failed: {0}")]
     Refused(Refusal),
     /// The peer uses another protocol or TLS version, or sends garbage.
-    #[error("the peer does not speak TLS 1.3 as expected: {reason}")]
+    #[error("TLS 1.3 handshake with the peer failed: {reason}")]
     Protocol {
         /// The TLS library's error message.
         reason: String,
@@ -106,7 +106,7 @@ impl Acceptor {
         let Some(der) = connection.peer_certificates().and_then(<[_]>::first) else {
             return Ok(TlsStream::new(stream.into(), RemoteIdentity::None, None));
         };
-        let unreadable = || AcceptError::Refused(Refusal::Unreadable { reason: "it names nobody".to_owned() });
+        let unreadable = || AcceptError::Refused(Refusal::Unreadable { reason: "no valid subject".to_owned() });
         let leaf = Certificate::from_der(der).map_err(|_| unreadable())?;
         let now_ms = self.options.clock.now_ms();
         let checked_at = match self.admission {

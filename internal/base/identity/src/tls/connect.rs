@@ -55,16 +55,16 @@ pub struct ClientOptions {
 #[derive(Debug, thiserror::Error)]
 pub enum ConnectError {
     /// The handshake timed out.
-    #[error("the TLS handshake did not end within {after:?}")]
+    #[error("TLS handshake timed out after {after:?}")]
     Timeout {
         /// The timeout.
         after: Duration,
     },
     /// The connection was lost.
-    #[error("the connection broke during the TLS handshake")]
+    #[error("connection lost during the TLS handshake")]
     Io(#[source] io::Error),
     /// The server's CA does not match the pinned fingerprint. No secret was sent.
-    #[error("the server's certificate authority is not the expected one: its fingerprint is {}, and {expected} is expected; nothing secret was sent",
+    #[error("CA fingerprint mismatch: the server's is {}, expected {expected}; no secrets were sent",
         presented.map_or_else(|| "missing".to_owned(), |found| found.to_string()))]
     FingerprintMismatch {
         /// The pinned fingerprint.
@@ -73,10 +73,10 @@ pub enum ConnectError {
         presented: Option<Fingerprint>,
     },
     /// The server's certificate was rejected for another reason.
-    #[error("the server was refused: {0}")]
+    #[error("server verification failed: {0}")]
     Refused(Refusal),
     /// The server does not support TLS 1.3 with HTTP/2, or rejected this client.
-    #[error("the server does not speak TLS 1.3 as expected: {reason}")]
+    #[error("TLS 1.3 handshake with the server failed: {reason}")]
     Protocol {
         /// The TLS library's error message.
         reason: String,
@@ -166,11 +166,11 @@ impl Connector {
         let stream = connected.map_err(|_| ConnectError::Timeout { after })?.map_err(connect_error)?;
         let (_, connection) = stream.get_ref();
         if connection.alpn_protocol() != Some(ALPN) {
-            return Err(ConnectError::Protocol { reason: "it did not agree on HTTP/2".to_owned() });
+            return Err(ConnectError::Protocol { reason: "the server did not negotiate HTTP/2".to_owned() });
         }
         let chain = connection.peer_certificates().unwrap_or_default();
         let (leaf, rest) = chain.split_first().ok_or(ConnectError::Refused(Refusal::Missing))?;
-        let unreadable = || ConnectError::Refused(Refusal::Unreadable { reason: "it names nobody".to_owned() });
+        let unreadable = || ConnectError::Refused(Refusal::Unreadable { reason: "no valid subject".to_owned() });
         let leaf = Certificate::from_der(leaf).map_err(|_| unreadable())?;
         let remote = RemoteIdentity::of(&leaf, self.clock.now_ms()).ok_or_else(unreadable)?;
         let signer = self.root.signer(&leaf, rest).map_err(ConnectError::Refused)?;

@@ -17,13 +17,13 @@ use crate::key::PrivateKey;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CredentialError {
     /// The key does not match the certificate.
-    #[error("the private key does not belong to the certificate of {subject}")]
+    #[error("the private key does not match the certificate of {subject}")]
     Mismatch {
         /// The certificate's subject.
         subject: String,
     },
     /// The TLS library cannot use the key.
-    #[error("the private key cannot be used: {reason}")]
+    #[error("cannot use the private key: {reason}")]
     Unusable {
         /// The TLS library's error message.
         reason: String,

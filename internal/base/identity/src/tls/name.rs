@@ -17,7 +17,7 @@ pub struct NodeName(ServerName<'static>);
 
 /// The input is neither a hostname nor an IP address.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{given:?} is neither a host name nor an IP address")]
+#[error("{given:?} is not a valid hostname or IP address")]
 pub struct InvalidNodeName {
     /// The input, truncated to 80 characters.
     pub given: String,

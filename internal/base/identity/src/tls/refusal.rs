@@ -9,7 +9,7 @@ use crate::hash::Fingerprint;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
     /// The chain does not contain the CA with the pinned fingerprint.
-    #[error("the peer's certificate authority is not the expected one: its fingerprint is {}, and {expected} is expected",
+    #[error("CA fingerprint mismatch: the peer's is {}, expected {expected}",
         presented.map_or_else(|| "missing".to_owned(), |found| found.to_string()))]
     FingerprintMismatch {
         /// The pinned fingerprint.
@@ -18,22 +18,22 @@ pub enum Refusal {
         presented: Option<Fingerprint>,
     },
     /// The certificate was not signed by this cluster's CA.
-    #[error("the peer's certificate was not issued by this cluster's authority")]
+    #[error("the peer's certificate was not issued by this cluster's CA")]
     OtherAuthority,
     /// The certificate is not a JACO cluster certificate.
-    #[error("the peer's certificate cannot be read: {reason}")]
+    #[error("cannot parse the peer's certificate: {reason}")]
     Unreadable {
         /// What is wrong with the certificate.
         reason: String,
     },
     /// A node certificate was expected.
-    #[error("a node was expected, and the peer's certificate is one of {subject}")]
+    #[error("expected a node certificate, but the peer's certificate is for {subject}")]
     NotANode {
         /// The certificate's subject.
         subject: String,
     },
     /// The peer is a different node than expected.
-    #[error("node {expected} was expected, and node {found} answered")]
+    #[error("expected node {expected}, but the peer is node {found}")]
     OtherNode {
         /// The expected node ID.
         expected: NodeId,
@@ -41,7 +41,7 @@ pub enum Refusal {
         found: NodeId,
     },
     /// The certificate does not contain the expected name.
-    #[error("{expected} was expected, and the peer's certificate is for {}", found.join(", "))]
+    #[error("expected {expected}, but the peer's certificate is for {}", found.join(", "))]
     OtherName {
         /// The expected name or address.
         expected: String,
@@ -52,13 +52,13 @@ pub enum Refusal {
     #[error("the peer's certificate has expired")]
     Expired,
     /// The certificate is not yet valid according to this machine's clock.
-    #[error("the peer's certificate is not valid yet: check the clocks of both machines")]
+    #[error("the peer's certificate is not yet valid; check the clocks of both machines")]
     NotYetValid,
     /// A certificate is required, but none was presented.
-    #[error("the peer showed no certificate")]
+    #[error("the peer presented no certificate")]
     Missing,
     /// Path validation failed for another reason.
-    #[error("the peer's certificate is not acceptable: {reason}")]
+    #[error("invalid peer certificate: {reason}")]
     Other {
         /// The reason.
         reason: String,

@@ -46,7 +46,7 @@ impl<S> TlsStream<S> {
         if self.signer.as_ref().is_none_or(Root::is_trusted) {
             return Ok(());
         }
-        Err(io::Error::new(io::ErrorKind::ConnectionAborted, "the peer's certificate authority was replaced"))
+        Err(io::Error::new(io::ErrorKind::ConnectionAborted, "the peer's CA is no longer trusted after a CA rotation"))
     }
 
     /// Returns the underlying stream, for setting socket options.

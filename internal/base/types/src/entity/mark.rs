@@ -53,16 +53,17 @@ impl NodeMark {
     /// Returns the message that explains why the node's stateful replicas are waiting, and how to resolve it.
     pub fn why_data_waits(hostname: &str) -> String {
         format!(
-            "{hostname} was put back to an earlier state, and its data with it; restore newer backups with `jaco volume restore` \
-             if you have any, then run `jaco node accept-data {hostname}`"
+            "{hostname} was restored from a snapshot, so its data may be outdated; restore any newer backups with \
+             `jaco volume restore`, then run `jaco node accept-data {hostname}`"
         )
     }
 
     /// Returns the message that explains why a node that is ahead of the only voter is excluded, and how to resolve it.
     pub fn why_left_out(hostname: &str) -> String {
         format!(
-            "{hostname} has changes that the only voter lost when it was put back; go on without them with `jaco node remove \
-             --force {hostname}` and a new join, or keep them with `jaco cluster recover` on {hostname}"
+            "{hostname} has changes that the only voter lost when it was restored from a snapshot; to discard them, \
+             run `jaco node remove --force {hostname}` and join the node again; to keep them, run `jaco cluster \
+             recover` on {hostname}"
         )
     }
 }

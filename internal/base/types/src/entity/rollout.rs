@@ -64,7 +64,7 @@ pub struct MoreErrors {
 impl std::fmt::Display for MoreErrors {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let [before, now] = [self.before_permille, self.permille].map(|share| f64::from(share) / 10.0);
-        write!(f, "the share of 5xx answers of {} has risen from {before} % to {now} %", self.route)
+        write!(f, "the 5xx error rate of {} rose from {before} % to {now} %", self.route)
     }
 }
 

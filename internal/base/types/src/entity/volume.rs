@@ -94,8 +94,8 @@ impl Divergence {
     /// Returns the advice for the diverged copy with this name and host. It never suggests deleting the copy.
     pub fn advice(name: &str, host: &str) -> String {
         format!(
-            "`jaco volume open {name} --node {host} --as NAME` runs it as a second deployment, and `jaco volume backup \
-             {name} FILE --node {host}` saves it"
+            "`jaco volume open {name} --node {host} --as NAME` runs it as a second deployment, and `jaco volume \
+             backup {name} FILE --node {host}` backs it up"
         )
     }
 }
@@ -291,17 +291,17 @@ impl VolumeCopy {
         let name = self.name();
         if let Some(writes) = self.divergence() {
             Some(format!(
-                "the volume {name} on this node is diverged: it has {writes}; {}",
+                "the copy of volume {name} on this node has diverged: it contains {writes}; {}",
                 Divergence::advice(&name, "NODE")
             ))
         } else if self.is_superseded() {
             Some(format!(
-                "the volume {name} on this node is an older copy; take it with `jaco volume use {name} --node NODE`, or delete it \
-                 with `jaco volume remove`"
+                "the copy of volume {name} on this node is outdated; use it anyway with `jaco volume use {name} \
+                 --node NODE`, or delete it with `jaco volume remove`"
             ))
         } else {
             (self.is_written && !is_there)
-                .then(|| format!("the volume {name} had data, and is gone from its node; {}", self.ways_out()))
+                .then(|| format!("volume {name} contained data but is missing from its node; {}", self.ways_out()))
         }
     }
 
@@ -310,18 +310,20 @@ impl VolumeCopy {
         let name = self.name();
         if self.has_unknown_path() {
             return format!(
-                "the backup knows only that the replica had anonymous volumes or changed files. After `jaco volume start-empty {name}` \
-                 it takes those that `jaco volume list` shows for it, and starts the others empty"
+                "the backup records only that the replica had anonymous volumes or modified files; after `jaco \
+                 volume start-empty {name}`, the replica uses those that `jaco volume list` shows for it, and \
+                 starts the others empty"
             );
         }
         if self.is_host_path() {
             return format!(
-                "put its data there on a node and run `jaco volume use {name} --node NODE`, or run `jaco volume start-empty {name}`"
+                "put the data at that path on a node and run `jaco volume use {name} --node NODE`, or run `jaco \
+                 volume start-empty {name}`"
             );
         }
         format!(
-            "restore it with `jaco volume restore {name} FILE --node NODE`, take another copy with `jaco volume use {name} --node NODE`, \
-             or run `jaco volume start-empty {name}`"
+            "restore it with `jaco volume restore {name} FILE --node NODE`, switch to another copy with `jaco \
+             volume use {name} --node NODE`, or run `jaco volume start-empty {name}`"
         )
     }
 }

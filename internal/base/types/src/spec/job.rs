@@ -77,12 +77,13 @@ pub struct Schedule {
 #[allow(missing_docs)]
 pub enum ScheduleError {
     #[error(
-        "a schedule has five fields (minute 0-59, hour 0-23, day 1-31, month 1-12, weekday 0-7), such as \"30 3 * * 1-5\", or is a word such as @daily; a job runs once a minute at most"
+        "a schedule must be a cron expression with five fields (minute 0-59, hour 0-23, day 1-31, month 1-12, \
+         weekday 0-7), such as \"30 3 * * 1-5\", or a shorthand such as @daily; a job runs once a minute at most"
     )]
     Pattern,
-    #[error("the time zone is not known; write a name such as UTC or Europe/Berlin")]
+    #[error("unknown time zone; use a name such as UTC or Europe/Berlin")]
     TimeZone,
-    #[error("the schedule never fires: no year has such a day")]
+    #[error("the schedule never fires, because that date does not exist")]
     Never,
 }
 

@@ -85,8 +85,8 @@ fn is_label(text: &str) -> bool {
 pub fn preview_name(original: &str, label: &str) -> Result<DeploymentName, UserError> {
     if !is_label(label) {
         let text = format!(
-            "{label:.80?} cannot be the label of a preview: write up to {MAX_LABEL_CHARACTERS} small letters and digits with \
-             single hyphens between them, such as pr-42"
+            "invalid preview label {label:.80?}: use up to {MAX_LABEL_CHARACTERS} lower-case letters and digits, \
+             separated by single hyphens, such as pr-42"
         );
         return Err(UserError::new(ErrorCode::ValidationFailed, text).with("field", "preview"));
     }

@@ -17,7 +17,7 @@ impl ServiceSpec {
                 matches!(container.network_mode, NetworkMode::Host | NetworkMode::Service(_)),
                 "both containers would bind the same ports",
             ),
-            (has_fixed_address, "it has a fixed address"),
+            (has_fixed_address, "it has a static IP address"),
             (!container.devices.is_empty() || !container.device_requests.is_empty(), "it uses a device"),
         ]
         .into_iter()

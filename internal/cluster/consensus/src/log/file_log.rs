@@ -165,7 +165,7 @@ impl FileLog {
         entry.filter(|entry| entry.id == id).ok_or_else(|| {
             let path = segment_path(&self.options.directory, *segment);
             let place = format!("{} at byte {}", path.display(), location.offset);
-            io::Error::new(io::ErrorKind::InvalidData, format!("entry {} cannot be read back: {place}", id.index))
+            io::Error::new(io::ErrorKind::InvalidData, format!("cannot read Raft log entry {} from {place}", id.index))
         })
     }
 }
@@ -184,7 +184,7 @@ fn open_active(options: &FileLogOptions, path: &Path, recovered: &Recovered) -> 
             file = %path.display(),
             offset = torn.offset,
             bytes = torn.bytes,
-            "cut off the end of a write that had not been acknowledged"
+            "truncated an incomplete, unacknowledged write at the end of the Raft log"
         );
         let offset = u64::from(torn.offset);
         clear(&file, offset, offset + torn.bytes.saturating_sub(1), recovered.size)?;
@@ -294,7 +294,7 @@ impl LogStorage for FileLog {
     fn failure(&self) -> Option<String> {
         let write_failure = self.shared.failure.get().map(|(_, reason)| reason.clone());
         let reason = write_failure.or_else(|| self.shared.space.failure())?;
-        Some(format!("the raft log in {} cannot be written: {reason}", self.options.directory.display()))
+        Some(format!("cannot write the Raft log in {}: {reason}", self.options.directory.display()))
     }
 
     fn space_changed(&self) -> Arc<tokio::sync::Notify> {
@@ -322,7 +322,7 @@ impl LogStorage for FileLog {
         let threads = std::mem::take(&mut *self.threads.lock().unwrap_or_else(PoisonError::into_inner));
         for thread in threads {
             if thread.join().is_err() {
-                self.shared.fail(&io::Error::other("a thread of the raft log panicked"));
+                self.shared.fail(&io::Error::other("a Raft log thread panicked"));
             }
         }
     }
@@ -341,7 +341,7 @@ fn update_memory(memory: &mut Memory, write: &LogWrite) -> io::Result<()> {
         LogWrite::Append(entries) => {
             for entry in entries {
                 if !memory.index.append(entry.clone()) {
-                    let reason = format!("entry {} does not follow the last one of the log", entry.id.index);
+                    let reason = format!("entry {} does not follow the last log entry", entry.id.index);
                     return Err(io::Error::new(io::ErrorKind::InvalidInput, reason));
                 }
             }

@@ -39,7 +39,7 @@ impl MemoryLog {
 impl Inner {
     fn write(&mut self, write: LogWrite) -> io::Result<()> {
         if self.failing {
-            return Err(io::Error::other("this log was told to fail"));
+            return Err(io::Error::other("simulated log failure"));
         }
         match write {
             LogWrite::Vote(vote) => self.state.vote = Some(vote),
@@ -86,7 +86,7 @@ impl LogStorage for MemoryLog {
     fn give_back(&self, _bytes: u64) {}
 
     fn failure(&self) -> Option<String> {
-        self.lock().failing.then(|| "this log was told to fail".to_owned())
+        self.lock().failing.then(|| "simulated log failure".to_owned())
     }
 
     fn space_changed(&self) -> Arc<tokio::sync::Notify> {

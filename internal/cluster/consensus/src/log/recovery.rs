@@ -23,7 +23,7 @@ use crate::data_dir::format_advice;
 #[derive(Debug, thiserror::Error)]
 pub enum LogOpenError {
     /// A file could not be read or created.
-    #[error("cannot open the raft log: {}", path.display())]
+    #[error("cannot open the Raft log: {}", path.display())]
     Io {
         /// The file or directory.
         path: PathBuf,
@@ -32,8 +32,10 @@ pub enum LogOpenError {
     },
     /// Data that had been acknowledged cannot be read.
     #[error(
-        "the raft log is damaged: {} at byte {offset}: {reason}. Nothing was changed: keep a copy of {}, then restore this node from a \
-         backup, or remove it from the cluster and let it join anew", path.display(), path.parent().unwrap_or(path).display()
+        "the Raft log is corrupt: {} at byte {offset}: \
+         {reason}. Nothing was changed; make a copy of {}, \
+         then restore this node from a backup, or remove it \
+         from the cluster and join it again", path.display(), path.parent().unwrap_or(path).display()
     )]
     Damaged {
         /// The segment.
@@ -44,13 +46,16 @@ pub enum LogOpenError {
         reason: String,
     },
     /// A segment is missing.
-    #[error("the raft log is damaged: {} is missing. Nothing was changed: put the file back, or restore this node from a backup", path.display())]
+    #[error("the Raft log is corrupt: {} is missing. Nothing was changed; restore the file, or \
+             restore this node from a backup", path.display())]
     Missing {
         /// The segment.
         path: PathBuf,
     },
     /// Another version of jacod wrote the segment.
-    #[error("{} has format {found}, this version reads {FORMAT_VERSION}. Nothing was changed: {}", path.display(), format_advice(*found, FORMAT_VERSION))]
+    #[error("{} has format version {found}, but this jacod \
+             supports only version {FORMAT_VERSION}. Nothing \
+             was changed: {}", path.display(), format_advice(*found, FORMAT_VERSION))]
     OtherFormat {
         /// The segment.
         path: PathBuf,
@@ -58,7 +63,7 @@ pub enum LogOpenError {
         found: u32,
     },
     /// The segment belongs to another cluster, or predates a restore.
-    #[error("{} belongs to incarnation {found:016x}, this data directory is {expected:016x}", path.display())]
+    #[error("{} belongs to incarnation {found:016x}, but this data directory belongs to incarnation {expected:016x}", path.display())]
     WrongIncarnation {
         /// The segment.
         path: PathBuf,
@@ -146,7 +151,7 @@ pub(crate) fn recover(directory: &Path, incarnation: u64) -> Result<Option<Recov
                 return Err(damaged(
                     segment_path(directory, open.number),
                     open.tail.into(),
-                    "the segment breaks off before its end",
+                    "the segment ends prematurely",
                 ));
             }
             None => {}
@@ -159,7 +164,7 @@ pub(crate) fn recover(directory: &Path, incarnation: u64) -> Result<Option<Recov
         if !scan.sealed {
             open = Some(OpenSegment { number, tail: scan.end, size: header.size, torn: scan.torn });
         } else if let Some(torn) = scan.torn {
-            return Err(damaged(path, torn.offset.into(), "there is something behind the segment's end"));
+            return Err(damaged(path, torn.offset.into(), "unexpected data after the end of the segment"));
         }
     }
     let Some(open) = open else {
@@ -204,7 +209,7 @@ fn damaged(path: PathBuf, offset: u64, reason: impl Into<String>) -> LogOpenErro
 fn check_header(path: &Path, content: &[u8], number: u64, incarnation: u64) -> Result<SegmentHeader, LogOpenError> {
     // A segment is renamed into place only after its header is on disk, so a crash never leaves a partial header.
     let Some(header) = SegmentHeader::decode(content) else {
-        return Err(damaged(path.to_owned(), 0, "this is no header of a segment"));
+        return Err(damaged(path.to_owned(), 0, "invalid segment header"));
     };
     if header.format != FORMAT_VERSION {
         return Err(LogOpenError::OtherFormat { path: path.to_owned(), found: header.format });
@@ -217,10 +222,14 @@ fn check_header(path: &Path, content: &[u8], number: u64, incarnation: u64) -> R
         });
     }
     if header.segment != number {
-        return Err(damaged(path.to_owned(), 0, format!("the file was made as segment {:016x}", header.segment)));
+        return Err(damaged(
+            path.to_owned(),
+            0,
+            format!("the header identifies the file as segment {:016x}", header.segment),
+        ));
     }
     if content.len() as u64 != header.size {
-        let reason = format!("the file ends here, but was made with {} bytes", header.size);
+        let reason = format!("the file ends here, but its header specifies {} bytes", header.size);
         return Err(damaged(path.to_owned(), content.len() as u64, reason));
     }
     Ok(header)
@@ -252,9 +261,10 @@ impl Replay<'_> {
         let mut highest = 0;
         let mut sealed = false;
         while !sealed && let Some(frame) = read_frame(content, number, offset, 0) {
-            let record = Record::decode(frame.body).ok().and_then(|record| record.kind).ok_or_else(|| {
-                damaged(path.to_owned(), offset as u64, "a record of a kind that this version does not know")
-            })?;
+            let record = Record::decode(frame.body)
+                .ok()
+                .and_then(|record| record.kind)
+                .ok_or_else(|| damaged(path.to_owned(), offset as u64, "unknown record type"))?;
             sealed = matches!(record, RecordKind::Seal(_));
             if let RecordKind::Entry(entry) = &record {
                 highest = highest.max(entry.id.index);
@@ -273,7 +283,7 @@ impl Replay<'_> {
         match record {
             RecordKind::Entry(entry) => {
                 if !self.index.append_stored(entry.id, location) {
-                    return Err(format!("entry {} does not follow the one before it", entry.id.index));
+                    return Err(format!("entry {} does not follow the previous entry", entry.id.index));
                 }
                 self.heading.last = Some(entry.id);
             }
@@ -301,7 +311,7 @@ impl Replay<'_> {
             }
             self.before_first = heading.last;
         } else if heading != self.heading {
-            return Err("the segment does not go on where the one before it ends".to_owned());
+            return Err("the segment does not continue where the previous segment ends".to_owned());
         }
         self.heading = heading;
         Ok(())
@@ -335,7 +345,7 @@ fn torn_tail(path: &Path, number: u64, content: &[u8], end: usize) -> Result<Opt
         .filter_map(|offset| read_frame(content, number, offset, 0))
         .any(|frame| frame.durable as usize > end);
     if acknowledged {
-        return Err(damaged(path.to_owned(), end as u64, "a record that had been acknowledged cannot be read"));
+        return Err(damaged(path.to_owned(), end as u64, "an acknowledged record is unreadable"));
     }
     Ok(Some(TornTail { offset: end as u32, bytes: last as u64 + 1 }))
 }

@@ -46,7 +46,7 @@ impl Shared {
     /// Records the first error. Every later write fails with it.
     pub(super) fn fail(&self, error: &io::Error) {
         if self.failure.set((error.kind(), error.to_string())).is_ok() {
-            tracing::error!(%error, "the raft log cannot be written; it takes nothing more");
+            tracing::error!(%error, "cannot write the Raft log; rejecting all further writes");
         }
         self.stop();
     }
@@ -58,8 +58,8 @@ impl Shared {
 
     pub(super) fn stopped(&self) -> io::Error {
         match self.failure.get() {
-            Some((kind, reason)) => io::Error::new(*kind, format!("the raft log failed before: {reason}")),
-            None => io::Error::other("the raft log is closed"),
+            Some((kind, reason)) => io::Error::new(*kind, format!("the Raft log failed earlier: {reason}")),
+            None => io::Error::other("the Raft log is closed"),
         }
     }
 

@@ -113,7 +113,10 @@ impl Space {
                 return Ok(());
             }
             if state.disk_full {
-                return Err(io::Error::new(io::ErrorKind::StorageFull, "no room for the next segment of the raft log"));
+                return Err(io::Error::new(
+                    io::ErrorKind::StorageFull,
+                    "not enough disk space for the next Raft log segment",
+                ));
             }
             state = self.changed.wait(state).unwrap_or_else(PoisonError::into_inner);
         }
@@ -156,13 +159,13 @@ impl Space {
                 }
                 Err(error) if is_disk_full(&error) => state.disk_full = true,
                 Err(error) => {
-                    tracing::error!(%error, directory = %options.directory.display(), "no space can be prepared for the raft log");
+                    tracing::error!(%error, directory = %options.directory.display(), "cannot preallocate disk space for the Raft log");
                     state.failed = Some(error.to_string());
                 }
             }
             if state.disk_full != full_before {
                 let full = state.disk_full;
-                tracing::warn!(full, directory = %options.directory.display(), "the disk of the raft log changed between full and not full");
+                tracing::warn!(full, directory = %options.directory.display(), "disk full state changed for the Raft log");
             }
             self.changed.notify_all();
             if wanted.is_some() || state.disk_full != full_before || state.failed.is_some() {

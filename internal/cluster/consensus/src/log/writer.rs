@@ -136,10 +136,7 @@ impl Writer {
         let needed = framed_len(&record) + SEGMENT_TRAILER;
         if u64::from(self.tail) + batch.buffer.len() as u64 + needed > self.size {
             if u64::from(SEGMENT_HEADER) + needed + SEGMENT_TRAILER > self.size {
-                return Err(io::Error::new(
-                    io::ErrorKind::InvalidInput,
-                    "a record is larger than a segment of the raft log",
-                ));
+                return Err(io::Error::new(io::ErrorKind::InvalidInput, "a record exceeds the Raft log segment size"));
             }
             self.next_segment(batch)?;
         }

@@ -52,7 +52,7 @@ impl MarkFile {
     /// Reads the file. Blocks.
     pub(crate) fn read(&self) -> io::Result<StoredMark> {
         let damaged = || {
-            let text = "the file is damaged; delete it, and this node counts as put back to an earlier state";
+            let text = "the file is corrupt; delete it, and this node will be treated as restored from a snapshot";
             io::Error::new(io::ErrorKind::InvalidData, text)
         };
         match self {

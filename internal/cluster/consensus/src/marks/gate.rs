@@ -205,7 +205,7 @@ impl Gate {
         // The receiver of a vote request treats the sender's address as the node's address, and a learner would follow
         // any machine as its voter.
         if counts_for_majority(call) && self.is_unconfirmed() {
-            return kept_out("no other node has confirmed this one since its start");
+            return kept_out("no other node has confirmed this node since it started");
         }
         self.may_take_part(&(self.view)(), to, call)
     }
@@ -227,15 +227,15 @@ impl Gate {
             let known = rules::known_mark(&view, from);
             self.note_caller(from, sender, known);
             if sender.is_copy && !matches!(call, PeerCall::Check(_)) {
-                return kept_out("the sender is a copy of its node");
+                return kept_out("the sender is a clone of another server");
             }
             // A sender that knows it was restored enforces its own floor.
             if counts_for_majority(call) && !sender.is_put_back && Mark::from(sender.mark).lacks(known) {
-                return kept_out("the sender has an earlier disk than the one that is known of its node");
+                return kept_out("the sender's disk lacks its node's latest sequence number");
             }
         }
         if preface.is_none() && counts_for_majority(call) && rules::known_mark(&view, from).count > 0 {
-            return kept_out("the sender has a disk from before the first mark of its node");
+            return kept_out("the sender's disk predates its node's first sequence number");
         }
         if counts_for_majority(call) && *self.check.borrow() == SelfCheck::Pending {
             // A rejection would make the leader back off after every follower restart. The watch sender lives as long
@@ -250,16 +250,16 @@ impl Gate {
             return Ok(());
         }
         if self.is_ahead(view, other) {
-            return kept_out("one of the nodes has entries that the only voter has lost");
+            return kept_out("one of the nodes has log entries that the only voter has lost");
         }
         let state = self.state();
         match &*self.check.borrow() {
             SelfCheck::Passed | SelfCheck::CaughtUp | SelfCheck::Unanswered => Ok(()),
-            SelfCheck::Copy { .. } => kept_out("the machine is a copy of its node"),
+            SelfCheck::Copy { .. } => kept_out("this server is a clone of another server"),
             SelfCheck::Pending | SelfCheck::PutBack if !counts_for_majority(call) => Ok(()),
-            SelfCheck::Pending => kept_out("the node has not checked its disk yet"),
+            SelfCheck::Pending => kept_out("the node has not finished its startup check yet"),
             SelfCheck::PutBack if state.floor.as_ref().is_some_and(|floor| floor.allows(call)) => Ok(()),
-            SelfCheck::PutBack => kept_out("the node was put back to an earlier state, and has not caught up"),
+            SelfCheck::PutBack => kept_out("the node was restored from a snapshot and has not caught up yet"),
         }
     }
 

@@ -51,9 +51,8 @@ pub(crate) fn membership_to_raft(membership: Membership) -> io::Result<RaftMembe
     if voter_sets.is_empty() && members.is_empty() {
         return Ok(RaftMembership::default());
     }
-    RaftMembership::new(voter_sets, members).map_err(|error| {
-        io::Error::new(io::ErrorKind::InvalidData, format!("a stored membership makes no sense: {error}"))
-    })
+    RaftMembership::new(voter_sets, members)
+        .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, format!("invalid stored Raft membership: {error}")))
 }
 
 pub(crate) fn entry_from_raft(entry: RaftLogEntry) -> LogEntry {
@@ -71,7 +70,7 @@ pub(crate) fn entry_to_raft(entry: LogEntry) -> io::Result<RaftLogEntry> {
         Some(Payload::Command(bytes)) => EntryPayload::Normal(Proposal(bytes)),
         Some(Payload::Membership(membership)) => EntryPayload::Membership(membership_to_raft(membership)?),
         None => {
-            let reason = format!("entry {} is of a kind that this version does not know", entry.id.index);
+            let reason = format!("log entry {} has a type that this version does not support", entry.id.index);
             return Err(io::Error::new(io::ErrorKind::InvalidData, reason));
         }
     };

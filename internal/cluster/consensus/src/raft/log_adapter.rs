@@ -147,7 +147,7 @@ impl<R: AsyncRuntime> RaftLogStorage<Types<R>> for LogAdapter<R> {
             let _ = sender.send(result);
         });
         self.log.submit(LogWrite::Vote(vote_from_raft(vote)), done);
-        receiver.await.map_err(|_| io::Error::other("the raft log ended in the middle of a write"))?
+        receiver.await.map_err(|_| io::Error::other("the Raft log was closed during a write"))?
     }
 
     async fn save_committed(&mut self, committed: Option<RaftEntryId>) -> Result<(), io::Error> {

@@ -176,7 +176,7 @@ impl PeerNetwork {
             return Err(TransportError::Refused(refusal));
         }
         if response.incarnation != self.incarnation || response.from != expected {
-            let reason = "another node, or one of another cluster, answered".to_owned();
+            let reason = "the response came from a different node or cluster".to_owned();
             return Err(TransportError::Unreachable { reason });
         }
         self.clocks.update(expected, response.now_ms);
@@ -203,7 +203,7 @@ pub(crate) struct Link<R: Runtime> {
 }
 
 fn unexpected() -> TransportError {
-    TransportError::Unreachable { reason: "the answer is of another kind than the request".to_owned() }
+    TransportError::Unreachable { reason: "the response type does not match the request".to_owned() }
 }
 
 impl<R: Runtime> Link<R> {

@@ -37,7 +37,7 @@ pub(crate) fn append_to_raft<R: Runtime>(request: AppendRequest) -> io::Result<A
     let mut next = request.previous.map_or(0, |previous| previous.index.saturating_add(1));
     for entry in &request.entries {
         if entry.id.index != next {
-            return Err(invalid(format!("entry {} follows where {next} is due", entry.id.index)));
+            return Err(invalid(format!("received entry {}, but expected entry {next}", entry.id.index)));
         }
         next = next.saturating_add(1);
     }
@@ -63,7 +63,7 @@ pub(crate) fn appended_to_raft<R: Runtime>(answer: AppendAnswer) -> io::Result<A
         Some(Outcome::Flushed(Flushed { upto })) => Ok(Ok(upto.map(log_id_to_raft))),
         Some(Outcome::Conflict(at)) => Ok(Err(StreamAppendError::Conflict(log_id_to_raft(at)))),
         Some(Outcome::HigherVote(vote)) => Ok(Err(StreamAppendError::HigherVote(vote_to_raft(vote)))),
-        None => Err(invalid("the answer to entries says nothing")),
+        None => Err(invalid("the append response has no result")),
     }
 }
 
@@ -106,7 +106,7 @@ pub(crate) fn append_response_to_raft<R: Runtime>(
         Some(Outcome::Flushed(Flushed { upto })) => Ok(AppendEntriesResponse::PartialSuccess(upto.map(log_id_to_raft))),
         Some(Outcome::Conflict(_at)) => Ok(AppendEntriesResponse::Conflict),
         Some(Outcome::HigherVote(vote)) => Ok(AppendEntriesResponse::HigherVote(vote_to_raft(vote))),
-        None => Err(invalid("the answer to entries says nothing")),
+        None => Err(invalid("the append response has no result")),
     }
 }
 
@@ -181,6 +181,6 @@ pub(crate) fn transferred_to_raft<R: Runtime>(
             expected: request.last_log_id().copied(),
             actual: actual.map(log_id_to_raft),
         })),
-        None => Err(invalid("the answer to a transfer says nothing")),
+        None => Err(invalid("the leadership transfer response has no result")),
     }
 }

@@ -26,7 +26,7 @@ pub(super) async fn run<R: Runtime>(inner: Arc<Inner<R>>) {
         match compact(&inner).await {
             Ok(()) => {}
             Err(error) if is_disk_full(&error) => {
-                tracing::warn!(%error, "no room for a snapshot; it is tried again while the log grows");
+                tracing::warn!(%error, "not enough disk space for a Raft snapshot; the log keeps growing until a retry succeeds");
                 tokio::select! {
                     biased;
                     () = tokio::time::sleep(RETRY) => inner.machine.grown.notify_one(),
@@ -34,7 +34,7 @@ pub(super) async fn run<R: Runtime>(inner: Arc<Inner<R>>) {
                 }
             }
             Err(_) if inner.has_failed() => return,
-            Err(error) => return inner.fail(format!("a snapshot cannot be written: {error}")),
+            Err(error) => return inner.fail(format!("cannot write a Raft snapshot: {error}")),
         }
     }
 }
@@ -53,8 +53,8 @@ pub(super) async fn compact<R: Runtime>(inner: &Arc<Inner<R>>) -> io::Result<()>
     while metrics.borrow_watched().snapshot.is_none_or(|known| known.index < last.index) {
         tokio::select! {
             biased;
-            changed = metrics.changed() => changed.map_err(|_| io::Error::other("raft has ended"))?,
-            _ = stopping.wait_for(|stopping| *stopping) => return Err(io::Error::other("the store is stopping")),
+            changed = metrics.changed() => changed.map_err(|_| io::Error::other("Raft has stopped"))?,
+            _ = stopping.wait_for(|stopping| *stopping) => return Err(io::Error::other("the state store is shutting down")),
         }
         metrics.borrow_watched().running_state.as_ref().map_err(|fatal| io::Error::other(fatal.to_string()))?;
     }

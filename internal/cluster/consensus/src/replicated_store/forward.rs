@@ -121,7 +121,7 @@ fn refused(refusal: &Refusal) -> AttemptError {
         | RefusalCode::NewerFormat
         | RefusalCode::SnapshotDamaged
         | RefusalCode::Storage => {
-            tracing::warn!(code = ?refusal.code(), reason = refusal.message, "the leader refused a proposal");
+            tracing::warn!(code = ?refusal.code(), reason = refusal.message, "the leader rejected a proposal");
             AttemptError::NotWritten(ProposeError::NoLeader)
         }
     }
@@ -161,13 +161,10 @@ pub(super) async fn receive<R: Runtime>(
 ) -> Result<ProposalAnswer, Refusal> {
     let deadline = Instant::now() + inner.limits.deadline;
     let entry = Entry::decode(request.entry.clone())
-        .map_err(|error| Refusal::new(RefusalCode::Malformed, format!("a proposal cannot be read: {error}")))?;
+        .map_err(|error| Refusal::new(RefusalCode::Malformed, format!("cannot decode the proposal: {error}")))?;
     let command = entry.command;
     if command.is_leader_only() {
-        return Err(Refusal::new(
-            RefusalCode::Malformed,
-            "what only a leader may propose is never sent to another node",
-        ));
+        return Err(Refusal::new(RefusalCode::Malformed, "a leader-only proposal cannot be forwarded to another node"));
     }
     let written = match inner.leadership() {
         Leadership::Leader { term } => {
@@ -217,7 +214,7 @@ async fn judge<R: Runtime>(
         view = caught_up.unwrap_or(Err(ProposeError::QuorumLost)).map_err(|error| inner.refusal(&error))?;
     }
     inner.forwarded_writes.judge(&view, from, command).map_err(|reason| {
-        tracing::warn!(%from, reason, "a forwarded change is refused");
+        tracing::warn!(%from, reason, "rejected a forwarded change");
         Refusal::new(RefusalCode::PermissionDenied, reason)
     })
 }

@@ -33,7 +33,7 @@ const REMINDER: Duration = Duration::from_secs(10);
 /// Why a pass did not complete. The next pass retries.
 #[derive(Debug, thiserror::Error)]
 enum PassError {
-    #[error("the mark of this node's disk cannot be written: {0}")]
+    #[error("cannot write this node's sequence number to disk: {0}")]
     Disk(#[from] io::Error),
     #[error(transparent)]
     Store(#[from] ProposeError),
@@ -92,7 +92,9 @@ impl<R: Runtime> Marking<R> {
             let before = checks.borrow_and_update().clone();
             match self.pass(&before).await {
                 Ok(()) => last_error.clear(),
-                Err(PassError::Store(error)) => tracing::debug!(%error, "the mark of this node is not committed yet"),
+                Err(PassError::Store(error)) => {
+                    tracing::debug!(%error, "this node's sequence number is not committed yet")
+                }
                 Err(error @ PassError::Disk(_)) => {
                     if std::mem::replace(&mut last_error, error.to_string()) != last_error {
                         tracing::warn!("{error}");

@@ -23,16 +23,16 @@ use crate::transport::RaftTarget;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum MembershipError {
     /// Only a leader with a quorum can change the membership. Nothing was changed.
-    #[error("this node does not lead")]
+    #[error("this node is not the leader")]
     NotLeader {
         /// The leader, if known.
         leader: Option<NodeId>,
     },
     /// An earlier change is still in progress. Nothing was changed. Retry when it is committed.
-    #[error("another change of the membership is under way")]
+    #[error("another membership change is in progress")]
     InProgress,
     /// The node is not in the Raft group. Nothing was changed.
-    #[error("node {node} is no member of the raft group")]
+    #[error("node {node} is not a member of the Raft group")]
     NotAMember {
         /// The node.
         node: NodeId,
@@ -50,16 +50,16 @@ pub enum MembershipError {
         node: NodeId,
     },
     /// Raft does not allow the change. Nothing was changed.
-    #[error("raft refuses the change: {reason}")]
+    #[error("Raft rejected the membership change: {reason}")]
     Rejected {
         /// Raft's error.
         reason: String,
     },
     /// The deadline passed before the change was committed. It may still be committed.
-    #[error("the change was not committed in time")]
+    #[error("timed out waiting for the change to commit")]
     OutcomeUnknown,
     /// This node's store has stopped.
-    #[error("the store of this node has stopped")]
+    #[error("this node's state store has stopped")]
     Stopped,
 }
 
@@ -168,9 +168,9 @@ impl<R: Runtime> Inner<R> {
         }
         let Some(to) = self.successor() else { return };
         match self.transfer(to).await {
-            Ok(()) => tracing::info!(%to, "leadership was handed over"),
+            Ok(()) => tracing::info!(%to, "transferred leadership"),
             // The other voters elect a leader when the heartbeats stop.
-            Err(error) => tracing::warn!(%to, %error, "leadership could not be handed over"),
+            Err(error) => tracing::warn!(%to, %error, "cannot transfer leadership"),
         }
     }
 

@@ -239,7 +239,7 @@ async fn watch_raft<R: Runtime>(inner: Arc<Inner<R>>) {
             () = notified => {}
             changed = metrics.changed() => if changed.is_err() && !*stopping.borrow() {
                 let state = inner.raft.metrics().borrow_watched().running_state.clone();
-                let reason = state.err().map_or_else(|| "raft ended without a word".to_owned(), |fatal| fatal.to_string());
+                let reason = state.err().map_or_else(|| "Raft stopped without reporting an error".to_owned(), |fatal| fatal.to_string());
                 return inner.fail(inner.log.failure().unwrap_or(reason));
             },
             _ = stopping.changed() => return,

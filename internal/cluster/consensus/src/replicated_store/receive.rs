@@ -96,19 +96,24 @@ impl<R: Runtime> Inner<R> {
         if request.incarnation != self.incarnation {
             let found = request.incarnation;
             let expected = self.incarnation;
-            let message = format!("the request is of incarnation {found:016x}, and this node of {expected:016x}");
+            let message = format!(
+                "the request is for incarnation {found:016x}, but this node belongs to incarnation {expected:016x}"
+            );
             return refused(RefusalCode::OtherIncarnation, message);
         }
         if self.machine.hub.view().get::<Tombstone>(&from.to_string()).is_some() {
             return refused(RefusalCode::NodeRemoved, format!("node {from} was removed from this cluster"));
         }
         if request.to != self.node_id {
-            let message = format!("node {} was meant, and this is node {}", request.to, self.node_id);
+            let message = format!("the request is for node {}, but this is node {}", request.to, self.node_id);
             return refused(RefusalCode::OtherNode, message);
         }
         let voting = request.call.voter();
         if request.from != from || voting.is_some_and(|voter| voter != from.0) {
-            return refused(RefusalCode::OtherSender, format!("the request does not come from node {from}"));
+            return refused(
+                RefusalCode::OtherSender,
+                format!("the request claims a sender other than the authenticated node {from}"),
+            );
         }
         let mut stopping = self.stopping.subscribe();
         tokio::select! {
@@ -207,7 +212,7 @@ async fn store_chunk<R: Runtime>(inner: &Arc<Inner<R>>, chunk: &SnapshotChunk) -
         Ok(Received::Partly(have)) => return Ok(ChunkAnswer { have, installed: None }),
         Ok(Received::Whole(snapshot)) => snapshot,
         Err(error @ (ReceiveError::Damaged | ReceiveError::Unreadable(_))) => {
-            tracing::warn!(%error, index = id.index, "a snapshot from the leader is not taken");
+            tracing::warn!(%error, index = id.index, "rejected a Raft snapshot from the leader");
             return Err(Refusal::new(RefusalCode::SnapshotDamaged, error.to_string()));
         }
         Err(ReceiveError::Io(error)) => return Err(storage_refusal(&error)),
@@ -219,14 +224,14 @@ async fn store_chunk<R: Runtime>(inner: &Arc<Inner<R>>, chunk: &SnapshotChunk) -
     let forgotten = blocking(machine.snapshots.blocks(), move || machine.snapshots.forget(&snapshot)).await;
     // The next snapshot also removes the leftover files.
     if let Err(error) = forgotten {
-        tracing::warn!(%error, "the remains of a received snapshot cannot be removed");
+        tracing::warn!(%error, "cannot clean up after installing a received Raft snapshot");
     }
     Ok(ChunkAnswer { have: id.total, installed: Some(vote_from_raft(&installed.vote)) })
 }
 
 fn storage_refusal(error: &io::Error) -> Refusal {
     let code = if is_disk_full(error) { RefusalCode::DiskFull } else { RefusalCode::Storage };
-    Refusal::new(code, format!("the snapshot cannot be kept: {error}"))
+    Refusal::new(code, format!("cannot store the Raft snapshot: {error}"))
 }
 
 /// Serves a stream of either proposals or Raft entries. The first message determines which.
@@ -277,7 +282,7 @@ async fn proposals<R: Runtime>(
 ) -> Result<ProposalsAnswer, Refusal> {
     let checked = inner.check(from, &request).await;
     let PeerCall::Proposals(request) = request.call else {
-        return Err(Refusal::new(RefusalCode::Malformed, "only proposals travel in this stream"));
+        return Err(Refusal::new(RefusalCode::Malformed, "this stream accepts only proposals"));
     };
     match checked {
         Ok(()) => Ok(forward::receive_all(inner, from, request).await),
@@ -306,7 +311,7 @@ async fn accept<R: Runtime>(
 ) -> Result<(AppendEntriesRequest<Types<R>>, Option<Reservation>), Refusal> {
     inner.check(from, &request).await?;
     let PeerCall::Append(append) = request.call else {
-        return Err(Refusal::new(RefusalCode::Malformed, "only entries travel in this stream"));
+        return Err(Refusal::new(RefusalCode::Malformed, "this stream accepts only log entries"));
     };
     inner.note_request_of_leader(from);
     let reserved = reserve_room(inner, &append).await?;

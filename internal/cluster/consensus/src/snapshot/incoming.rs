@@ -26,11 +26,11 @@ pub(crate) enum Received {
 /// Why a chunk was not accepted.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ReceiveError {
-    #[error("the bytes do not have the checksum that was announced")]
+    #[error("checksum mismatch in the received data")]
     Damaged,
-    #[error("it arrived as it was sent, and this node cannot read it: {}", with_causes(.0))]
+    #[error("the snapshot arrived intact, but this node cannot read it: {}", with_causes(.0))]
     Unreadable(SnapshotOpenError),
-    #[error("the snapshot cannot be received")]
+    #[error("cannot receive the Raft snapshot")]
     Io(#[from] io::Error),
 }
 

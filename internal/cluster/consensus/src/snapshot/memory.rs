@@ -45,7 +45,7 @@ impl MemorySnapshots {
 }
 
 fn missing(name: &str) -> io::Error {
-    io::Error::new(io::ErrorKind::NotFound, format!("there is no snapshot {name}"))
+    io::Error::new(io::ErrorKind::NotFound, format!("snapshot {name} not found"))
 }
 
 /// Bytes that a reader shares with the storage.

@@ -68,7 +68,7 @@ impl SnapshotStore {
             tracing::error!(
                 error = with_causes(&error),
                 from = end,
-                "a snapshot cannot be read; an older state and the log behind it take its place"
+                "cannot read a Raft snapshot; falling back to an older state and replaying the log"
             );
             self.set_aside(name).map_err(failed)?;
         }

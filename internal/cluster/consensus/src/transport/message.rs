@@ -25,18 +25,19 @@ const PREFIX: usize = 4 + 2 + 8;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum MessageError {
     /// The bytes do not start with a peer message header.
-    #[error("these bytes are not a message between members")]
+    #[error("the data is not a node-to-node message")]
     NotAMessage,
     /// The message has another format version.
     #[error(
-        "the message has format {found}, and this version reads {PEER_FORMAT}: run one version of jacod on all members"
+        "the message has format version {found}, but this jacod supports only version {PEER_FORMAT}; run the same \
+         jacod version on all nodes"
     )]
     OtherFormat {
         /// The message's format version.
         found: u16,
     },
     /// The message is corrupt, or has a type that this version does not support.
-    #[error("the message cannot be read: {reason}")]
+    #[error("cannot decode the message: {reason}")]
     Malformed {
         /// What is wrong with the message.
         reason: String,
@@ -379,7 +380,7 @@ impl PeerResponse {
     /// The bytes are not a response, are corrupt, or have another format version.
     pub fn decode(bytes: Bytes) -> Result<PeerResponse, MessageError> {
         let (incarnation, body) = decode::<ResponseBody>(RESPONSE_MAGIC, bytes)?;
-        let answer = body.answer.ok_or_else(|| unknown("answer"))?;
+        let answer = body.answer.ok_or_else(|| unknown("response"))?;
         Ok(PeerResponse { incarnation, from: NodeId(body.from), now_ms: body.now_ms, answer })
     }
 
@@ -419,7 +420,7 @@ impl PeerResponse {
 }
 
 fn unknown(what: &str) -> MessageError {
-    MessageError::Malformed { reason: format!("this version does not know the kind of its {what}") }
+    MessageError::Malformed { reason: format!("this version does not support the {what} type") }
 }
 
 fn encode(magic: &[u8; 4], incarnation: u64, body: &impl Message) -> Bytes {
@@ -439,7 +440,7 @@ fn decode<M: Message + Default>(magic: &[u8; 4], mut bytes: Bytes) -> Result<(u6
     bytes.advance(magic.len());
     match bytes.get_u16_le() {
         PEER_FORMAT => {}
-        0 => return Err(MessageError::Malformed { reason: "format 0 does not exist".to_owned() }),
+        0 => return Err(MessageError::Malformed { reason: "invalid format version 0".to_owned() }),
         found => return Err(MessageError::OtherFormat { found }),
     }
     let incarnation = bytes.get_u64_le();

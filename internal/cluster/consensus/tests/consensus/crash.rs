@@ -63,7 +63,7 @@ fn a_store_that_is_killed_while_it_starts_can_start_again() {
 
 #[test]
 fn power_cut_right_after_an_acknowledgement_loses_nothing() {
-    if !can_mount("power_cut_right_after_an_acknowledgement_loses_nothing") {
+    if !can_mount("power_failure_right_after_an_acknowledgment_loses_nothing") {
         return;
     }
     let mut disk = LoopDisk::new(96);

@@ -71,7 +71,7 @@ async fn full_disk(mount: &Path) {
 
 #[test]
 fn a_full_disk_refuses_writes_and_ends_by_itself() {
-    if !can_mount("a_full_disk_refuses_writes_and_ends_by_itself") {
+    if !can_mount("a_full_disk_rejects_writes_until_space_is_freed") {
         return;
     }
     let mut disk = LoopDisk::new(64);
@@ -81,7 +81,7 @@ fn a_full_disk_refuses_writes_and_ends_by_itself() {
 
 #[test]
 fn a_full_tmpfs_refuses_writes_and_ends_by_itself() {
-    if !can_mount("a_full_tmpfs_refuses_writes_and_ends_by_itself") {
+    if !can_mount("a_full_tmpfs_rejects_writes_until_space_is_freed") {
         return;
     }
     let disk = Tmpfs::new(48);
@@ -90,7 +90,7 @@ fn a_full_tmpfs_refuses_writes_and_ends_by_itself() {
 
 #[test]
 fn a_store_opens_on_a_full_disk_and_refuses_writes() {
-    if !can_mount("a_store_opens_on_a_full_disk_and_refuses_writes") {
+    if !can_mount("a_store_opens_on_a_full_disk_and_rejects_writes") {
         return;
     }
     let disk = Tmpfs::new(48);
@@ -121,7 +121,7 @@ fn a_store_opens_on_a_full_disk_and_refuses_writes() {
 
 #[test]
 fn an_io_error_ends_the_store_with_the_reason() {
-    if !can_mount("an_io_error_ends_the_store_with_the_reason") {
+    if !can_mount("an_io_error_stops_the_store_with_the_reason") {
         return;
     }
     let mut disk = LoopDisk::new(64);

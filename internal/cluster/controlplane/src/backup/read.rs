@@ -39,17 +39,18 @@ pub struct Backup {
 #[derive(Debug, thiserror::Error)]
 pub enum ReadBackupError {
     /// The file could not be read.
-    #[error("the backup cannot be read")]
+    #[error("cannot read the backup")]
     Io(#[source] io::Error),
     /// The file is not a backup, or is corrupt.
-    #[error("this is no backup of JACO, or it is damaged: {reason}")]
+    #[error("the file is not a JACO backup, or is corrupt: {reason}")]
     Damaged {
         /// What is wrong.
         reason: String,
     },
     /// The backup was created by a newer version.
     #[error(
-        "the backup has {what} {found}, and this jacod reads up to {supported}: restore it with the version that made it, or a newer one"
+        "the backup has {what} {found}, which is newer than this jacod supports ({supported}); restore it with the \
+         version that created it, or a newer one"
     )]
     Newer {
         /// The part that is newer.
@@ -85,7 +86,7 @@ fn damaged(reason: impl Into<String>) -> ReadBackupError {
 /// Classifies an I/O error. The decoders report invalid data with these kinds; all others come from the disk.
 fn not_read(error: io::Error) -> ReadBackupError {
     match error.kind() {
-        io::ErrorKind::UnexpectedEof => damaged("it is cut off"),
+        io::ErrorKind::UnexpectedEof => damaged("the file is truncated"),
         io::ErrorKind::InvalidData | io::ErrorKind::InvalidInput | io::ErrorKind::Other => damaged(error.to_string()),
         _ => ReadBackupError::Io(error),
     }
@@ -97,9 +98,9 @@ fn not_a_state(error: SnapshotError) -> ReadBackupError {
             ReadBackupError::Newer { what: "format", found: found.to_string(), supported: supported.to_string() }
         }
         SnapshotError::Unknown { what } => ReadBackupError::Newer {
-            what: "a part that is not known here, in its",
+            what: "an unknown type of",
             found: what.to_owned(),
-            supported: "what this version knows".to_owned(),
+            supported: "known types only".to_owned(),
         },
         SnapshotError::Io(error) => not_read(error),
         SnapshotError::NotASnapshot | SnapshotError::Truncated | SnapshotError::Damaged { .. } => {
@@ -116,26 +117,26 @@ pub fn read_backup(reader: impl Read, by: Reader<'_>) -> Result<Backup, ReadBack
     let mut archive = tar::Archive::new(GzDecoder::new(BufReader::with_capacity(1 << 17, reader)));
     let mut files = archive.entries().map_err(not_read)?;
     let mut next = |name: &'static str| {
-        let file = files.next().ok_or_else(|| damaged(format!("it ends before {name}")))?.map_err(not_read)?;
+        let file = files.next().ok_or_else(|| damaged(format!("the archive ends before {name}")))?.map_err(not_read)?;
         let found = file.path().map_err(not_read)?.into_owned();
         let is_file = file.header().entry_type() == tar::EntryType::Regular;
         let right = is_file && found == std::path::Path::new(name);
-        if right { Ok(file) } else { Err(damaged(format!("{} is where {name} belongs", found.display()))) }
+        if right { Ok(file) } else { Err(damaged(format!("found {} instead of {name}", found.display()))) }
     };
     let meta = read_meta(next(META_NAME)?, by)?;
     let file = next(SNAPSHOT_NAME)?;
     if file.size() != meta.snapshot_bytes {
-        return Err(damaged("its snapshot has another size than it says"));
+        return Err(damaged("the snapshot size does not match the metadata"));
     }
     let mut hashing = Hashing::new(file);
     let (machine, header) = read_snapshot(&mut hashing).map_err(not_a_state)?;
     if hashing.hex() != meta.snapshot_sha256 {
-        return Err(damaged("its snapshot has another checksum than it says"));
+        return Err(damaged("the snapshot checksum does not match the metadata"));
     }
     let blobs = files.map(read_piece).collect::<Result<_, _>>()?;
     read_tail(archive.into_inner())?;
     if (header.index, header.term) != (meta.snapshot_index, meta.snapshot_term) {
-        return Err(damaged("its snapshot is of another index than it says"));
+        return Err(damaged("the snapshot index does not match the metadata"));
     }
     check_cluster(&machine, &meta, by)?;
     Ok(Backup { meta, machine, blobs })
@@ -143,7 +144,7 @@ pub fn read_backup(reader: impl Read, by: Reader<'_>) -> Result<Backup, ReadBack
 
 fn read_piece(file: io::Result<tar::Entry<'_, impl Read>>) -> Result<BlobPiece, ReadBackupError> {
     let mut file = file.map_err(not_read)?;
-    let too_much = || damaged("there is more in it than belongs there");
+    let too_much = || damaged("the archive contains unexpected data");
     let mut piece = BlobPiece::named(&String::from_utf8_lossy(&file.path_bytes())).ok_or_else(too_much)?;
     if file.size() > 2 * jaco_project_store::PIECE_BYTES {
         return Err(too_much());
@@ -154,9 +155,9 @@ fn read_piece(file: io::Result<tar::Entry<'_, impl Read>>) -> Result<BlobPiece, 
 
 fn check_cluster(machine: &StateMachine, meta: &BackupMeta, by: Reader<'_>) -> Result<(), ReadBackupError> {
     let view = machine.view();
-    let cluster = view.cluster().ok_or_else(|| damaged("there is no cluster in it"))?;
+    let cluster = view.cluster().ok_or_else(|| damaged("the snapshot contains no cluster"))?;
     if cluster.cluster_id != meta.cluster_id {
-        return Err(damaged("its snapshot is of another cluster than it says"));
+        return Err(damaged("the snapshot's cluster ID does not match the metadata"));
     }
     if cluster.feature_level > by.feature_level {
         return Err(ReadBackupError::Newer {
@@ -188,10 +189,10 @@ fn read_meta(file: impl Read, by: Reader<'_>) -> Result<BackupMeta, ReadBackupEr
         return Err(ReadBackupError::Newer { what: "schema", found, supported });
     }
     if schema_version == 0 {
-        return Err(damaged("schema 0 does not exist"));
+        return Err(damaged("invalid schema version 0"));
     }
     let meta: BackupMeta = serde_json::from_slice(&text).map_err(unreadable)?;
-    let no_version = || damaged(format!("{META_NAME}: {:?} is no version", meta.jaco_version));
+    let no_version = || damaged(format!("{META_NAME}: invalid version {:?}", meta.jaco_version));
     let found = parse_version(&meta.jaco_version).ok_or_else(no_version)?;
     if parse_version(by.version).is_some_and(|own| found > own) {
         let found = meta.jaco_version;
@@ -207,11 +208,11 @@ fn read_tail(decoder: GzDecoder<BufReader<impl Read>>) -> Result<(), ReadBackupE
     let mut limited = decoder.take(MAX_TAIL + 1);
     limited.read_to_end(&mut tail).map_err(not_read)?;
     if tail.len() as u64 > MAX_TAIL || tail.iter().any(|byte| *byte != 0) {
-        return Err(damaged("there are bytes after its end"));
+        return Err(damaged("trailing data after the archive"));
     }
     let mut rest = limited.into_inner().into_inner();
     if !rest.fill_buf().map_err(not_read)?.is_empty() {
-        return Err(damaged("there are bytes after its end"));
+        return Err(damaged("trailing data after the archive"));
     }
     Ok(())
 }

@@ -72,7 +72,7 @@ pub fn write_backup(
     file.write_all(file_header(SNAPSHOT_NAME, meta.snapshot_bytes, mtime)?.as_bytes())?;
     let written = write_snapshot(view, &mut *file)?;
     if written.bytes != meta.snapshot_bytes {
-        return Err(io::Error::other("the state has two forms as bytes"));
+        return Err(io::Error::other("the cluster state serialized to two different sizes"));
     }
     let padding = (BLOCK - meta.snapshot_bytes % BLOCK) % BLOCK;
     file.write_all(&vec![0; usize::try_from(padding).unwrap_or(0)])?;

@@ -24,93 +24,93 @@ pub(crate) struct Fault {
 #[derive(Debug, Clone, Copy, thiserror::Error)]
 pub(crate) enum Step {
     // The node's own files and keys.
-    #[error("the data directory")]
+    #[error("cannot access the data directory")]
     DataDirectory,
-    #[error("the node's directory")]
+    #[error("cannot open the node directory")]
     NodeDirectory,
     /// Reading or creating the node ID.
-    #[error("the node's identity")]
+    #[error("cannot read or create the node ID")]
     NodeIdentity,
-    #[error("the node's key")]
+    #[error("cannot read or create the node key")]
     NodeKey,
-    #[error("the node's sealing key")]
+    #[error("cannot read or create the node's encryption key")]
     SealingKey,
     /// Creating the CSR for the node certificate.
-    #[error("the node's request")]
+    #[error("cannot create the node's certificate signing request")]
     CertificateRequest,
-    #[error("the node's certificate")]
+    #[error("cannot read the node certificate")]
     ReadCertificate,
-    #[error("the node's certificate cannot be kept")]
+    #[error("cannot store the node certificate")]
     KeepCertificate,
-    #[error("the node's join record")]
+    #[error("cannot read the node's join record")]
     JoinRecord,
     /// Reading the state that a recovery starts from.
-    #[error("the node's state")]
+    #[error("cannot read this node's cluster state")]
     NodeState,
     /// Checking, before a recovery, whether the node was restored from a snapshot.
-    #[error("the node's mark")]
+    #[error("cannot check whether this node was restored from a snapshot")]
     NodeMark,
 
     // Initializing and joining a cluster.
     /// The task that prepares the cluster panicked or was cancelled.
-    #[error("the init was cut off")]
+    #[error("cluster initialization was interrupted")]
     Init,
     /// A join task panicked or was cancelled.
-    #[error("the join was cut off")]
+    #[error("the join was interrupted")]
     Join,
-    #[error("the cluster's certificate authority")]
+    #[error("cannot create the cluster CA")]
     FirstAuthority,
-    #[error("the first operator's name")]
+    #[error("invalid name for the first operator")]
     FirstOperator,
-    #[error("the member's answer holds no certificate")]
+    #[error("the join response contains no valid certificate")]
     JoinAnswer,
 
     // The cluster CA and the data key.
-    #[error("the certificate could not be signed")]
+    #[error("cannot sign the certificate")]
     Sign,
-    #[error("the certificate authority cannot be replaced")]
+    #[error("cannot rotate the cluster CA")]
     ReplaceAuthority,
-    #[error("the cluster's data key cannot be changed")]
+    #[error("cannot rotate the data key")]
     ReplaceDataKey,
     /// Decrypting a value. Also used when encryption fails.
-    #[error("what the cluster keeps sealed cannot be opened on this node")]
+    #[error("cannot decrypt the cluster's encrypted data on this node")]
     OpenSealed,
 
     // Committing a command.
     /// The command's plan produced no transaction.
-    #[error("nothing was proposed")]
+    #[error("the command produced no change to commit")]
     Propose,
-    #[error("the answer could not be encoded; nothing was written")]
+    #[error("cannot encode the response; nothing was written")]
     EncodeReply,
-    #[error("the change was made, but its answer cannot be read")]
+    #[error("the change was applied, but its response cannot be decoded")]
     DecodeReply,
 
     // Restores, recoveries and restore dry runs.
-    #[error("the backup")]
+    #[error("cannot read the backup")]
     ReadBackup,
-    #[error("an earlier restore or recovery cannot be finished")]
+    #[error("cannot complete an earlier restore or recovery")]
     FinishEarlierRestore,
     /// Reading the state that a restore finds in the data directory.
-    #[error("the state that is there")]
+    #[error("cannot read the existing cluster state")]
     PresentState,
     /// Computing the first records of the new incarnation.
-    #[error("the first state of the new incarnation cannot be made")]
+    #[error("cannot compute the initial state of the new cluster incarnation")]
     PlanIncarnation,
     /// Preparing the directory in which a recovery builds the new incarnation.
-    #[error("the new incarnation cannot be built")]
+    #[error("cannot stage the new cluster incarnation")]
     StageIncarnation,
     /// Writing the records of the new incarnation to disk.
-    #[error("the state of the new incarnation")]
+    #[error("cannot write the state of the new cluster incarnation")]
     WriteIncarnation,
-    #[error("the restored state cannot be put in place")]
+    #[error("cannot move the restored state into place")]
     PlaceRestored,
-    #[error("the recovered state cannot be put in place")]
+    #[error("cannot move the recovered state into place")]
     PlaceRecovered,
     /// Writing a backup into the temporary data directory of a dry run.
-    #[error("the restored state cannot be written")]
+    #[error("cannot write the restored state")]
     WriteRehearsal,
     /// Reading the state that a dry run wrote.
-    #[error("the restored state cannot be opened")]
+    #[error("cannot open the restored state")]
     OpenRehearsal,
 }
 

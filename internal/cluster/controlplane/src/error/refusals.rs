@@ -14,21 +14,21 @@ pub(crate) enum ClusterError {
     #[error("{field}: {reason}")]
     UnreadableField { field: &'static str, reason: String },
     #[error(
-        "the joiner (version {version}) reaches feature level {supported}, and the cluster is at {needed}: install a \
-         newer jacod there"
+        "the joining node (version {version}) supports feature level {supported}, but the cluster is at level \
+         {needed}; install a newer jacod on it"
     )]
     JoinerTooOld { version: String, supported: u32, needed: u32 },
     #[error("the token was not stored")]
     TokenNotStored,
-    #[error("the store has no record of node {0}")]
+    #[error("node {0} is not in the cluster state")]
     UnknownNode(NodeId),
-    #[error("the certificate request of {0} has another key: a renewal keeps it")]
+    #[error("the certificate signing request of {0} uses a different key; a renewal must keep the same key")]
     RenewalWithOtherKey(Hostname),
-    #[error("a node runs a version that cannot take over another certificate authority: upgrade every node first")]
+    #[error("a node runs a version that does not support CA rotation; upgrade all nodes first")]
     CannotChangeAuthority,
     #[error(
-        "data key {epoch} was made, but the old one is still in use; the leader goes on, and `jaco node status` there \
-         shows its loop {loop_name}"
+        "data key {epoch} was created, but the old key is still in use; the leader continues the rotation in the \
+         background; run `jaco node status` on it to check the {loop_name} control loop"
     )]
     RotationUnfinished { epoch: u64, loop_name: &'static str },
 }
@@ -54,14 +54,14 @@ impl From<ClusterError> for UserError {
 /// Why a deployment cannot be changed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum DeploymentError {
-    #[error("no deployment can have that name: {problem}")]
+    #[error("invalid deployment name: {problem}")]
     ImpossibleName { given: String, problem: InvalidName },
-    #[error("a node runs a version that cannot read this change: upgrade every node first")]
+    #[error("a node runs a version that does not support this change; upgrade all nodes first")]
     CannotChangeServices,
-    #[error("revision {revision} of {name} is not in the store")]
+    #[error("revision {revision} of {name} is missing from the cluster state")]
     LostRevision { name: DeploymentName, revision: u64 },
     /// Inherits the code and details of its cause.
-    #[error("the secret is stored, but {name} was not restarted, so run the command again: {}", cause.message)]
+    #[error("the secret was stored, but {name} was not restarted: {}; run the command again", cause.message)]
     NotRestarted { name: String, cause: UserError },
 }
 
@@ -82,16 +82,19 @@ impl From<DeploymentError> for UserError {
 /// Why a secret or registry credentials cannot be stored or removed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum SecretError {
-    #[error("deployment {user} uses the secret {secret}; apply it without the secret first, or delete it")]
+    #[error(
+        "deployment {user} uses secret {secret}; apply the deployment without the secret first, or delete the \
+         deployment"
+    )]
     InUse { secret: SecretName, user: DeploymentName },
     #[error(
-        "secrets and configs have {bytes} bytes and the limit is {MAX_SECRET_BYTES}; mount large files under `volumes` \
-         with `:ro`"
+        "secrets and configs are limited to {MAX_SECRET_BYTES} bytes, got {bytes}; mount large files under \
+         `volumes` with `:ro`"
     )]
     TooLarge { bytes: usize },
-    #[error("the client has sent no value for {key}; upgrade `jaco`")]
+    #[error("the client sent no value for {key}; upgrade `jaco`")]
     NotSent { key: String },
-    #[error("a cluster has at most {most} logins of {most_bytes} bytes each")]
+    #[error("a cluster can store credentials for at most {most} registries, up to {most_bytes} bytes each")]
     NoRoomForLogin { most: usize, most_bytes: usize },
 }
 
@@ -110,13 +113,17 @@ impl From<SecretError> for UserError {
 /// Why a node cannot acquire or keep the upgrade lock.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum UpgradeError {
-    #[error("a node runs a version without `jaco cluster upgrade`: install the release on each node by hand")]
+    #[error(
+        "a node runs a version that does not support `jaco cluster upgrade`; install the release on each node \
+         manually"
+    )]
     NotSupported,
     #[error(
-        "{hostname} is being upgraded, and nodes take turns; try again when it is done, in 10 minutes at the latest"
+        "{hostname} is being upgraded, and only one node can upgrade at a time; retry when it finishes, within 10 \
+         minutes"
     )]
     TurnIsTaken { hostname: String },
-    #[error("this upgrade has lost its turn; begin it again")]
+    #[error("this upgrade lost the upgrade lock; start it again")]
     TurnIsLost,
 }
 
@@ -136,7 +143,7 @@ impl From<UpgradeError> for UserError {
 pub(crate) enum RestoreError {
     /// The socket unit must be stopped too, or the next client would restart the daemon.
     #[error(
-        "jacod is running{holder} and uses {}; stop it first: systemctl stop jaco.socket jaco.service",
+        "jacod is running{holder} and using {}; stop it first: systemctl stop jaco.socket jaco.service",
         path.display()
     )]
     DaemonRuns { holder: String, path: PathBuf },
@@ -144,21 +151,21 @@ pub(crate) enum RestoreError {
     #[error("{what}")]
     CannotLock { what: String, reason: String },
     #[error(
-        "{} holds cluster state: restore into a data directory without any; move this one away first if it is not \
-         needed",
+        "{} already contains cluster state; restore into an empty data directory, or move this one aside if it is \
+         not needed",
         data_dir.display()
     )]
     NotEmpty { data_dir: PathBuf },
-    #[error("there is no cluster in this state")]
+    #[error("the state contains no cluster")]
     NoCluster,
     #[error(
-        "this is not the recovery key of cluster {name:?}: give the one that `jaco cluster init` printed for it; \
-         nothing was changed on disk"
+        "wrong recovery key for cluster {name:?}; use the key that `jaco cluster init` printed for it; nothing was \
+         changed on disk"
     )]
     OtherRecoveryKey { name: String, cluster_id: String },
     #[error("{piece}: {reason}")]
     UnreadableFile { piece: String, reason: String },
-    #[error("this node is no member of the cluster in its own state")]
+    #[error("according to its own cluster state, this node is not a cluster member")]
     NodeRemoved,
 }
 

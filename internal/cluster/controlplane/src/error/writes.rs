@@ -5,29 +5,29 @@ use jaco_types::{DeploymentLimit, NodeId, Role, UserError};
 /// Why a forwarded write was rejected. Only the message is returned to the node. `record` is a record kind and key.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum WriteRefusal {
-    #[error("node {node} may not write {record}")]
+    #[error("node {node} is not allowed to write {record}")]
     NotOfNode { node: NodeId, record: String },
-    #[error("there is no identity {0:?}")]
+    #[error("unknown identity {0:?}")]
     UnknownIdentity(String),
-    #[error("the identity {0:?} was revoked")]
+    #[error("identity {0:?} has been revoked")]
     Revoked(String),
-    #[error("{0:?} has the role {role}, which changes nothing", role = Role::Viewer)]
+    #[error("{0:?} has the role {role}, which is read-only", role = Role::Viewer)]
     Viewer(String),
-    #[error("{identity:?} has the role {role}, which may not write {record}")]
+    #[error("{identity:?} has the role {role}, which is not allowed to write {record}")]
     RoleTooLow { identity: String, role: Role, record: String },
-    #[error("{identity:?} is limited to {limit}, and may not write {record}")]
+    #[error("{identity:?} is scoped to {limit} and is not allowed to write {record}")]
     BeyondLimit { identity: String, limit: DeploymentLimit, record: String },
-    #[error("{identity:?} may not write {record}, which this node cannot read")]
+    #[error("{identity:?} is not allowed to write {record}, which this node cannot decode")]
     Unreadable { identity: String, record: String },
-    #[error("{identity:?} may not write {record}: replicas are placed by the leader")]
+    #[error("{identity:?} is not allowed to write {record}: only the leader schedules replicas")]
     PlacesReplica { identity: String, record: String },
-    #[error("{0:?} may write only its own sandboxes")]
+    #[error("{0:?} can modify only its own sandboxes")]
     ForeignSandbox(String),
-    #[error("{0:?} may not issue a token with more rights than its own")]
+    #[error("{0:?} cannot issue a token with more permissions than it has")]
     TokenWithMoreRights(String),
-    #[error("{0:?} may push an image only with its own name and rights")]
+    #[error("{0:?} can push images only with its own identity and permissions")]
     ForeignPush(String),
-    #[error("{0:?} may log a browser in only with its own name")]
+    #[error("{0:?} can log in to the dashboard only as itself")]
     ForeignLogin(String),
     #[error("{}", .0.message)]
     ReachesHost(UserError),

@@ -56,7 +56,7 @@ impl Questions {
         let refusals = answers.values().filter(|answer| !answer.confirmed).count();
         if confirmed || refusals < MAX_ANSWERS {
             if !confirmed {
-                tracing::warn!(node = %node.0, %address, "an unknown node is refused: no node that this one knows confirms it");
+                tracing::warn!(node = %node.0, %address, "rejected an unknown node: no known node confirms that it is a cluster member");
             }
             let validity = if confirmed { CONFIRMED } else { NOT_CONFIRMED };
             answers.insert(node, Answer { confirmed, until: Instant::now() + validity });

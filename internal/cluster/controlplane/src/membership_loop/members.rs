@@ -24,7 +24,7 @@ const UNHEARD: Duration = Duration::from_secs(600);
 #[derive(Debug, thiserror::Error)]
 pub enum MembershipPassError {
     /// A Raft membership change failed.
-    #[error("{step:?} was not made: {source}")]
+    #[error("Raft membership change {step:?} failed: {source}")]
     Step {
         /// The step.
         step: MembershipStep,
@@ -33,7 +33,7 @@ pub enum MembershipPassError {
         source: MembershipError,
     },
     /// Raft did not accept a node's new address.
-    #[error("the new address of node {node} was not taken: {source}")]
+    #[error("cannot update the Raft address of node {node}: {source}")]
     Address {
         /// The node.
         node: NodeId,
@@ -42,7 +42,7 @@ pub enum MembershipPassError {
         source: MembershipError,
     },
     /// A voter change that a previous leader left unfinished could not be completed.
-    #[error("a change of voters that was left half-done was not finished: {source}")]
+    #[error("cannot complete an interrupted voter change: {source}")]
     Unfinished {
         /// The cause.
         #[source]
@@ -78,7 +78,7 @@ impl MembershipPass {
     }
 
     async fn carry_out(&self, view: &View, status: &Status, step: MembershipStep) -> Result<(), MembershipPassError> {
-        tracing::info!(?step, "raft's membership changes");
+        tracing::info!(?step, "changing Raft membership");
         let with = |node: NodeId| status.voters.iter().copied().chain([node]).collect::<BTreeSet<_>>();
         let without = |node: NodeId| status.voters.iter().copied().filter(|voter| *voter != node).collect();
         let made = match step {
@@ -153,13 +153,13 @@ impl LoopBody for MembershipPass {
             let own = self.table.own();
             if let Some(to) = decide::healthier(&status, &self.table.reports(), own) {
                 let full = status.log.disk_full;
-                tracing::warn!(%to, full, "the disk of this node is slow or full: it hands leadership over");
+                tracing::warn!(%to, full, "transferring leadership because this node's disk is slow or full");
                 let step = MembershipStep::TransferLeadership(to);
                 return self.carry_out(&view, &status, step).await;
             }
             if let Some(raise) = level::raise(&view, term, &self.reports_since_upgrade(&view)) {
                 if commit(&self.store, raise).await? {
-                    tracing::info!("every node supports more: the cluster's feature level was raised");
+                    tracing::info!("raised the cluster's feature level, which all nodes now support");
                 }
                 continue;
             }

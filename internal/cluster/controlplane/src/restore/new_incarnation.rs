@@ -133,7 +133,7 @@ pub(super) fn begin_incarnation(
         let Some(step) = plan_rotation(&machine.view(), sealing)? else { return Ok(machine) };
         apply(&mut machine, &mut meta, step)?;
     }
-    Err(internal("the data key keeps changing").into())
+    Err(internal("data key rotation did not converge").into())
 }
 
 /// Decrypts all data keys in a state with the recovery key.
@@ -164,8 +164,8 @@ fn apply(machine: &mut StateMachine, meta: &mut EntryMeta, transaction: Transact
     meta.index = meta.index.saturating_add(1);
     match outcome {
         Outcome::Committed { .. } => Ok(()),
-        Outcome::Refused { failed } => Err(internal(format!("check {failed} did not hold"))),
-        Outcome::Repeated(_) | Outcome::RequestTooOld => Err(internal("a transaction was taken for a repeated one")),
+        Outcome::Refused { failed } => Err(internal(format!("transaction precondition {failed} failed"))),
+        Outcome::Repeated(_) | Outcome::RequestTooOld => Err(internal("a transaction was mistaken for a duplicate")),
     }
 }
 

@@ -26,7 +26,8 @@ pub fn rehearse_restore(
 ) -> Result<Backup, UserError> {
     let backup = read_backup(&mut file, reader).map_err(|error| error.user_error())?;
     let view = backup.machine.view();
-    let node = view.list::<Node>().next().cloned().ok_or_else(|| Step::ReadBackup.failed("it has no node"))?;
+    let node =
+        view.list::<Node>().next().cloned().ok_or_else(|| Step::ReadBackup.failed("the backup contains no node"))?;
     let id = match recovery_key {
         Some(recovery_key) => {
             file.rewind().map_err(|error| Step::ReadBackup.failed(error))?;
@@ -50,5 +51,5 @@ pub fn rehearse_restore(
     };
     let failed = |reason: &dyn std::fmt::Display| Step::OpenRehearsal.failed(reason);
     let opened = id.map(|id| read_state(data_dir, id)).transpose().map_err(|error| failed(&error))?;
-    opened.flatten().map(|_| backup).ok_or_else(|| failed(&"it is empty").into())
+    opened.flatten().map(|_| backup).ok_or_else(|| failed(&"the state is empty").into())
 }

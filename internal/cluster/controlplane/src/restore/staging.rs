@@ -141,7 +141,7 @@ fn free_name(data_dir: &Path) -> io::Result<PathBuf> {
             return Ok(path);
         }
     }
-    Err(io::Error::other("no free name is left"))
+    Err(io::Error::other("no unused directory name is available"))
 }
 
 /// Hard-links the files of `from` that are missing in `to`, recursively.

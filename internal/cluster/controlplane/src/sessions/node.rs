@@ -252,7 +252,7 @@ impl SessionClient {
         let (heartbeats, mut queue) = mpsc::channel(QUEUE);
         let messages: SessionStream<_> = Box::pin(futures_util::stream::poll_fn(move |cx| queue.poll_recv(cx)));
         if heartbeats.try_send(request(Request::Hello(self.hello()))).is_err() {
-            return End::Failed("the hello was not taken".to_owned());
+            return End::Failed("cannot queue the hello message".to_owned());
         }
         let opening = async {
             let mut answers = self.open(with, address, messages).await?;
@@ -262,7 +262,7 @@ impl SessionClient {
         let (answers, welcome) = match tokio::time::timeout(UNREACHABLE_AFTER, opening).await {
             Ok(Ok(opened)) => opened,
             Ok(Err(DialError(reason))) => return End::Failed(reason),
-            Err(_elapsed) => return End::Failed("the leader does not open the session".to_owned()),
+            Err(_elapsed) => return End::Failed("timed out waiting for the leader to open the session".to_owned()),
         };
         let mut open =
             Open { with, heartbeats, sent: BTreeMap::new(), sequence: 0, acked: 0, answered: Instant::now() };
@@ -302,7 +302,7 @@ impl SessionClient {
                     }
                 }
                 () = tokio::time::sleep_until(open.answered + UNREACHABLE_AFTER) => {
-                    return End::Failed("the leader does not answer".to_owned());
+                    return End::Failed("the leader is not responding".to_owned());
                 }
                 () = tokio::time::sleep_until(next) => {
                     if self.leader().is_some_and(|(leader, _)| leader != open.with) {
@@ -340,7 +340,7 @@ impl SessionClient {
             public_addresses: self.source.public_addresses().into_iter().map(u32::from).collect(),
         };
         let queued = open.heartbeats.try_send(request(Request::Heartbeat(heartbeat)));
-        queued.is_err().then(|| End::Failed("the connection takes no heartbeats".to_owned()))
+        queued.is_err().then(|| End::Failed("cannot send a heartbeat: the connection is stalled or closed".to_owned()))
     }
 
     /// Handles a message from the leader. Returns the reason if the session has ended.
@@ -366,7 +366,7 @@ impl SessionClient {
             }
             Some(Response::Refused(refused)) if self.is_removal(&refused) => return Some(End::Removed),
             Some(Response::Refused(refused)) => {
-                tracing::warn!(code = refused.code, "the leader refuses this node: {}", refused.message);
+                tracing::warn!(code = refused.code, "the leader rejected this node's session: {}", refused.message);
                 return Some(End::Failed(refused.message));
             }
         }

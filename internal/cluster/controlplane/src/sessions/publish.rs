@@ -22,8 +22,8 @@ pub(crate) const CLOCK_SKEW_CONDITION: &str = jaco_types::CLOCK_SKEW_DETAIL;
 pub(crate) const DISK_FULL_CONDITION: &str = jaco_types::DISK_FULL_DETAIL;
 
 /// Message of the disk-full condition.
-const DISK_FULL: &str = "the disk of the data directory has no room for the raft log; free some";
-const DISK_STALLED: &str = "a write to the disk of the data directory hangs; `dmesg` shows whether the disk has failed";
+const DISK_FULL: &str = "the data directory's disk has no space left for the Raft log; free up disk space";
+const DISK_STALLED: &str = "a write to the data directory's disk is hanging; check `dmesg` for disk failures";
 /// A disk counts as stalled from the time one write takes this long until several consecutive heartbeats report fast
 /// writes.
 const STALLED_AFTER: Duration = Duration::from_secs(5);

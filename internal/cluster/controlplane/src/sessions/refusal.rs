@@ -8,13 +8,13 @@ use jaco_types::{ErrorCode, Node, NodeId, NodeMark, NodeText, Tombstone};
 pub(super) fn refusal(view: &View, term: u64, node: NodeId, hello: &v1::SessionHello) -> Option<v1::SessionRefused> {
     let cluster = view.cluster()?;
     if hello.node_id != node.0 {
-        let text = "a session is opened by its own node only";
+        let text = "a node can open a session only for itself";
         return Some(refused(ErrorCode::PermissionDenied, text.to_owned()));
     }
     // Checked before the tombstone: a cluster that was restored from a backup has tombstones of nodes that still belong
     // to the original one.
     if hello.incarnation != cluster.incarnation {
-        let text = "this node belongs to an older incarnation of the cluster: it has to join anew";
+        let text = "this node belongs to an older incarnation of the cluster and must rejoin";
         return Some(refused(ErrorCode::ClusterIncarnationMismatch, text.to_owned()));
     }
     let key = node.to_string();
@@ -30,7 +30,7 @@ pub(super) fn refusal(view: &View, term: u64, node: NodeId, hello: &v1::SessionH
     }
     if hello.feature_level < cluster.feature_level {
         let text = format!(
-            "this node (version {}) reaches feature level {}, and the cluster is at {}: install a newer jacod",
+            "this node (version {}) supports feature level {}, but the cluster is at level {}; install a newer jacod",
             hello.version, hello.feature_level, cluster.feature_level
         );
         return Some(refused(ErrorCode::VersionIncompatible, text));

@@ -185,7 +185,7 @@ impl SessionTable {
         let (answers, receiver) = mpsc::channel(ANSWERS);
         let table = self.clone();
         let Some(open_session) = OpenSession::take(self, node) else {
-            let message = format!("this node serves {SESSIONS_PER_NODE} sessions of the calling node already");
+            let message = format!("the calling node already has {SESSIONS_PER_NODE} open sessions with this node");
             let refused = response(Response::Refused(refused(ErrorCode::RequestTooLarge, message)));
             return Box::pin(futures_util::stream::iter([refused]));
         };
@@ -238,7 +238,7 @@ impl SessionTable {
             return Err(response(Response::Refused(refused)));
         }
         if self.state().sessions.len() > MAX_NODES {
-            let message = format!("this node serves sessions of {MAX_NODES} nodes already");
+            let message = format!("this node already serves sessions for {MAX_NODES} nodes");
             return Err(response(Response::Refused(refused(ErrorCode::RequestTooLarge, message))));
         }
         Ok(response(Response::Welcome(v1::SessionWelcome { term })))

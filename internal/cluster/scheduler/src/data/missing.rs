@@ -48,16 +48,16 @@ impl Missing {
             let host = node_name(view, copy.node);
             if has_filled_name(view, copy) {
                 return format!(
-                    "the volume {name} is on {host}, {obstacle}; save it with `jaco volume backup {name} FILE`, leave it with \
-                     `jaco volume start-empty {name}`, and restore the file into the new one"
+                    "volume {name} is on {host}, {obstacle}; back it up with `jaco volume backup {name} FILE`, \
+                     abandon it with `jaco volume start-empty {name}`, and restore the file into the new volume"
                 );
             }
             let has_several =
                 view.copies_of(&copy.volume).any(|other| other.node != copy.node && !other.is_superseded());
             let which = if has_several { format!(" --node {host}") } else { String::new() };
             format!(
-                "the volume {name} is on {host}, {obstacle}; bring it along with `jaco volume move {name} NODE{which}`, or leave it \
-                 with `jaco volume start-empty {name}{which}`"
+                "volume {name} is on {host}, {obstacle}; move it with `jaco volume move {name} NODE{which}`, or \
+                 abandon it with `jaco volume start-empty {name}{which}`"
             )
         };
         match self {
@@ -69,31 +69,32 @@ impl Missing {
                     && view.count::<BackupSettings>() > 0;
                 let from_backup = if may_be_saved { "run `jaco backup restore --missing`, or " } else { "" };
                 format!(
-                    "the {kind} {} was on {host}, which has left the cluster; {from_backup}{}",
+                    "{kind} {} was on {host}, which has left the cluster; {from_backup}{}",
                     copy.name(),
                     copy.ways_out()
                 )
             }
-            Missing::LeftOut(copy) => elsewhere(copy, "which the service's `hosts` leave out"),
+            Missing::LeftOut(copy) => elsewhere(copy, "which is not in the service's `hosts`"),
             Missing::Apart(copy) if copy.is_host_path() => {
                 let path = copy.name();
                 let host = node_name(view, copy.node);
                 format!(
-                    "the path {path} is on {host}, and the replica's other data is not; bring all of it to one node, with \
-                     `jaco volume use PATH --node NODE` for each path and `jaco volume move` for volumes, or leave \
-                     this one with `jaco volume start-empty {path} --node {host}`"
+                    "host path {path} is on {host}, but the replica's other data is on another node; move all of \
+                     the data to one node, using `jaco volume use PATH --node NODE` for each host path and `jaco \
+                     volume move` for volumes, or abandon this path with `jaco volume start-empty {path} --node \
+                     {host}`"
                 )
             }
-            Missing::Apart(copy) => elsewhere(copy, "and the replica's other data is not"),
+            Missing::Apart(copy) => elsewhere(copy, "but the replica's other data is on another node"),
             Missing::OnlyOlder(copy) => format!(
-                "each node that could take the replica has an older copy of the volume {}, or a diverged one; add a node, \
-                 or take one with `jaco volume use`. `jaco volume list` shows which have writes of their own",
+                "every eligible node has an outdated or diverged copy of volume {}; add a node, or select a copy \
+                 with `jaco volume use`; `jaco volume list` shows which copies contain writes that no other copy has",
                 copy.name()
             ),
             Missing::Ambiguous(copies) => {
                 let name = copies.first().map(VolumeCopy::name).unwrap_or_default();
                 let hosts = Vec::from_iter(copies.iter().map(|copy| node_name(view, copy.node))).join(", ");
-                format!("the volume {name} has data on {hosts}; choose one with `jaco volume use {name} --node NODE`")
+                format!("volume {name} has data on {hosts}; select a copy with `jaco volume use {name} --node NODE`")
             }
         }
     }

@@ -25,8 +25,8 @@ pub fn question_about_copies(view: &View, spec: &DeploymentSpec) -> Option<Strin
         let used = node_name(view, used.node);
         let other = node_name(view, other.node);
         Some(format!(
-            "{name} is used on {used}, and {other} has data under that name too. If that is the right one, run \
-             `jaco volume use {name} --node {other}`; if not, `jaco volume remove {name} --node {other}`"
+            "{name} is in use on {used}, but {other} also has data under that name; if that is the correct copy, \
+             run `jaco volume use {name} --node {other}`; otherwise, run `jaco volume remove {name} --node {other}`"
         ))
     })
 }

@@ -11,22 +11,22 @@ pub(crate) enum ClaimError {
     #[error("{}", belongs_to(*kind, key, deployment))]
     Twice { kind: ClaimKind, key: String, deployment: DeploymentName, service: ServiceName },
     #[error(
-        "service {0:?} has `container_name` and more than one replica, and containers cannot share a name; remove \
-         `container_name` or set `replicas: 1`"
+        "service {0:?} sets `container_name` and has more than one replica, but container names must be unique; \
+         remove `container_name` or set `replicas: 1`"
     )]
     NameForSeveral(ServiceName),
     #[error(
-        "deployment {owner:?} serves {domain} with `tls: {tls}`, and a domain has one TLS mode; use the same mode or \
-         another domain"
+        "deployment {owner:?} serves {domain} with `tls: {tls}`, and a domain can have only one TLS mode; use the \
+         same mode or a different domain"
     )]
     OtherTlsMode { domain: String, tls: String, owner: DeploymentName },
-    #[error("a route on {domain} would get the requests for the cluster's dashboard; use another domain")]
+    #[error("a route on {domain} would receive requests meant for the cluster dashboard; use a different domain")]
     DomainOfDashboard { domain: String },
-    #[error("{own} collides with {other} of the deployment {owner}: sandboxes need a domain of their own")]
+    #[error("{own} conflicts with {other} of deployment {owner}; sandboxes need a dedicated domain")]
     DomainOfSandboxes { own: Domain, other: Domain, owner: DeploymentName },
     #[error(
-        "the `egress` of the template {0} would get the bridge of another egress; write it in another way, such as one \
-         range in two halves"
+        "the `egress` of template {0} would use the same bridge name as another egress configuration; express it \
+         differently, for example by splitting a range in two"
     )]
     BridgeOfEgress(ServiceName),
     #[error(transparent)]
@@ -35,16 +35,14 @@ pub(crate) enum ClaimError {
 
 fn belongs_to(kind: ClaimKind, key: &str, owner: &DeploymentName) -> String {
     let (subject, way_out) = match kind {
-        ClaimKind::Route | ClaimKind::Domain => ("the route", "use another domain or path"),
-        ClaimKind::Port => ("the host port", "publish another host port"),
-        ClaimKind::ContainerName => {
-            ("the container name", "rename this deployment, the service, or its `container_name`")
-        }
-        ClaimKind::NetworkName => ("the network name", "rename this deployment or the network"),
-        ClaimKind::VolumeName => ("the volume name", "rename the volume, or declare it `external: true` to share it"),
-        ClaimKind::Subnet | ClaimKind::FixedSubnet => ("the subnet", "choose another one"),
+        ClaimKind::Route | ClaimKind::Domain => ("route", "use a different domain or path"),
+        ClaimKind::Port => ("host port", "publish a different host port"),
+        ClaimKind::ContainerName => ("container name", "rename this deployment, the service, or its `container_name`"),
+        ClaimKind::NetworkName => ("network name", "rename this deployment or the network"),
+        ClaimKind::VolumeName => ("volume name", "rename the volume, declare it `external: true` to share it"),
+        ClaimKind::Subnet | ClaimKind::FixedSubnet => ("subnet", "choose a different subnet"),
     };
-    format!("{subject} {key:?} belongs to deployment {owner:?}; {way_out}, or delete that deployment")
+    format!("{subject} {key:?} is already used by deployment {owner:?}; {way_out}, or delete that deployment")
 }
 
 fn code_of(kind: ClaimKind) -> ErrorCode {

@@ -8,22 +8,26 @@ const SHOWN_SERVICES: usize = 20;
 /// A deployment, or something that it needs, does not exist.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum DeploymentError {
-    #[error("there is no deployment {0:?}; `jaco status` lists those there are")]
+    #[error("deployment {0:?} not found; run `jaco status` to list deployments")]
     NotFound(DeploymentName),
     #[error(
-        "deployment {name:?} has no revision before {active} that is known to have run; nothing was changed. `--to` \
-         takes any of `jaco history {name}`"
+        "deployment {name:?} has no revision before {active} that is known to have run, so nothing was changed; \
+         pass `--to` with a revision from `jaco history {name}`"
     )]
     NoEarlierRevision { name: DeploymentName, active: u64 },
-    #[error("deployment {name:?} has no stored revision {revision}; `jaco history {name}` lists those there are")]
+    #[error(
+        "revision {revision} of deployment {name:?} not found; run `jaco history {name}` to list the stored \
+         revisions"
+    )]
     NoSuchRevision { name: DeploymentName, revision: u64 },
     #[error(
-        "the cluster has no secret {0}; `jaco secret set {0}` makes it; a secret from a file changes with `jaco apply`"
+        "secret {0} not found; create it with `jaco secret set {0}`, or run `jaco apply` to update a secret that \
+         comes from a file"
     )]
     NoSuchSecret(SecretName),
     #[error(
-        "{0:.300} names no replica; give an id of `jaco status`, or deployment/service for the first replica of a \
-         service"
+        "replica {0:.300} not found; specify a replica ID from `jaco status`, or deployment/service for the first \
+         replica of a service"
     )]
     NoSuchReplica(String),
 }
@@ -48,33 +52,36 @@ impl From<DeploymentError> for UserError {
 /// Why a service cannot be placed, scaled or stopped as requested.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ServiceError {
-    #[error("deployment {deployment:?} has no service {service:?}; it has {}", listed(known))]
+    #[error("service {service:?} not found in deployment {deployment:?}; its services are: {}", listed(known))]
     Unknown { deployment: DeploymentName, service: ServiceName, known: Vec<ServiceName> },
     #[error(
-        "service {service:?} is pinned to host {host:?}, which is no member of this cluster; `jaco cluster status` \
-         shows those that are"
+        "service {service:?} is pinned to host {host:?}, which is not a member of this cluster; run `jaco cluster \
+         status` to list the members"
     )]
     UnknownHost { service: ServiceName, host: Hostname },
     #[error(
-        "service {service:?} keeps data in a project file or a volume without a name, which a stop would delete: name \
-         the volume in the manifest, or delete the data with `jaco scale {deployment}/{service}=0`"
+        "stopping service {service:?} would delete the data in its project files or anonymous volumes; use a named \
+         volume in the manifest, or delete the data with `jaco scale {deployment}/{service}=0`"
     )]
     StopDeletesData { deployment: DeploymentName, service: ServiceName },
-    #[error("{0} is a preview, with one replica of each service; `jaco stop` and `jaco start` work")]
+    #[error("cannot scale {0}: a preview runs one replica of each service; use `jaco stop` and `jaco start` instead")]
     ScalesPreview(DeploymentName),
-    #[error("{0:?} is a job and has no replicas; `jaco job run` starts it")]
+    #[error("cannot scale {0:?}: it is a job and has no replicas; run it with `jaco job run`")]
     ScalesJob(ServiceName),
-    #[error("{0:?} is a template of sandboxes; change its `pool` in jaco.yaml")]
+    #[error("cannot scale {0:?}: it is a sandbox template; change its `pool` in jaco.yaml")]
     ScalesTemplate(ServiceName),
-    #[error("service {0:?} has `autoscale`; change its `min` and `max` in jaco.yaml")]
+    #[error("cannot scale service {0:?}: it uses `autoscale`; change its `min` and `max` in jaco.yaml")]
     ScalesAutoscaled(ServiceName),
-    #[error("service {0:?} runs once on every node: it has no number of replicas")]
+    #[error("cannot scale service {0:?}: it is a global service, which runs one replica on every node")]
     ScalesGlobal(ServiceName),
-    #[error("{replicas} replicas of {service:?} do not fit its {hosts} hosts, one on each; add hosts in jaco.yaml")]
+    #[error(
+        "cannot run {replicas} replicas of {service:?} on {hosts} hosts, because each host runs at most one; add \
+         hosts in jaco.yaml"
+    )]
     TooFewHosts { service: ServiceName, replicas: u32, hosts: usize },
-    #[error("service {0} lists its peers, and so has {most} replicas at most", most = Templates::MAX_PEERS)]
+    #[error("service {0} lists its peer replicas, so it can have at most {max} replicas", max = Templates::MAX_PEERS)]
     TooManySiblings(ServiceName),
-    #[error("the deployment would have {total} replicas, and the limit is {limit}")]
+    #[error("the deployment would have {total} replicas, which exceeds the limit of {limit}")]
     TooManyReplicas { total: u64, limit: u64 },
 }
 
@@ -110,18 +117,19 @@ impl From<ServiceError> for UserError {
 /// Why a rollout cannot be paused, resumed or aborted, or a job cannot be run.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum RolloutError {
-    #[error("revision {active} has become the active one meanwhile, so nothing was aborted")]
+    #[error("nothing was aborted, because revision {active} became active in the meantime")]
     Overtaken { active: u64 },
-    #[error("no such rollout is under way; `jaco rollout status {0}` shows how the last one ended")]
+    #[error("no matching rollout is in progress; run `jaco rollout status {0}` to see the result of the last one")]
     NoneOpen(DeploymentName),
-    #[error("{0} is on its way back already, or has no revision to return to; apply a new one")]
+    #[error("{0} is already rolling back, or has no revision to roll back to; apply a new revision")]
     NoWayBack(DeploymentName),
-    #[error("{deployment} has no job {job}; `jaco job list {deployment}` shows its jobs")]
+    #[error("job {job} not found in deployment {deployment}; run `jaco job list {deployment}` to list its jobs")]
     NoSuchJob { deployment: DeploymentName, job: ServiceName },
     #[error("the job is stopped; run `jaco start {deployment}/{job}` first")]
     JobStopped { deployment: DeploymentName, job: ServiceName },
     #[error(
-        "the job runs already, and its `concurrency` allows no further run; see `jaco job list {deployment}/{job}`"
+        "the job is already running, and its `concurrency` does not allow another run; see `jaco job list \
+         {deployment}/{job}`"
     )]
     JobRuns { deployment: DeploymentName, job: ServiceName },
 }

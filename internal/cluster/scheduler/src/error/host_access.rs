@@ -20,14 +20,14 @@ pub(crate) struct DeniedService {
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum HostAccessError {
     #[error(
-        "service {0:?} is privileged: it needs the label `{label}` with the text \"true\"",
+        "service {0:?} is privileged and requires the label `{label}` set to the string \"true\"",
         label = label::ALLOW_PRIVILEGED
     )]
     MissingLabel(ServiceName),
     /// The message describes the first service. If there are several, `details.problems` describes all of them.
     #[error(
-        "{}{}, and {identity:?} may not use that: remove these settings, or apply with {}, or by the control socket of \
-         a node",
+        "{}{}, but {identity:?} lacks that permission; remove these settings, or apply with {}, or through a node's \
+         control socket",
         described(first),
         and_more(others),
         needed_right(is_privileged(first) || others.iter().any(is_privileged))
@@ -75,14 +75,14 @@ impl From<HostAccessError> for UserError {
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ExecError {
     #[error(
-        "the container of {0} is being replaced: try again when `jaco status` shows the replica running with its new \
+        "the container of {0} is being replaced; retry when `jaco status` shows the replica running with its new \
          settings"
     )]
     BeingReplaced(ReplicaId),
     /// Uses the code and details of its cause, with a message about the command instead of the manifest.
     #[error(
-        "a command in {replica} can reach its node by {}, and {identity:?} may not do that: it needs {}, or the \
-         control socket of a node",
+        "a command in {replica} would have host access through {}, but {identity:?} lacks that permission; use {}, \
+         or a node's control socket",
         cause.joined_fields(),
         needed_right(cause.fields().iter().any(|field| ["privileged", "security_opt"].contains(field)))
     )]
@@ -111,7 +111,7 @@ fn needed_right(is_privileged: bool) -> &'static str {
     if is_privileged {
         "a token issued with --allow-privileged"
     } else {
-        "the role admin, or a token issued with --allow-privileged"
+        "the admin role or a token issued with --allow-privileged"
     }
 }
 
@@ -127,7 +127,7 @@ fn described(service: &DeniedService) -> String {
         let shown: Vec<String> = values.iter().take(SHOWN_VALUES).map(|value| shortened(value)).collect();
         settings.push(format!("{field} ({}{more})", shown.join(", ")));
     }
-    format!("service {:?} reaches the host by {}", service.name, settings.join(", "))
+    format!("service {:?} requests host access through {}", service.name, settings.join(", "))
 }
 
 fn shortened(value: &str) -> String {

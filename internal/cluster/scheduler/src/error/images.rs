@@ -7,39 +7,42 @@ use jaco_types::{ErrorCode, Hostname, ServiceName, UserError};
 /// Why an image cannot be pinned, pushed or removed. `why` is the registry's response.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ImageError {
-    #[error("image {image:?} cannot be looked up, so nothing was applied: {why}")]
+    #[error("cannot resolve image {image:?}, so nothing was applied: {why}")]
     NotLookedUp { service: ServiceName, image: String, why: String },
     /// Only a warning. `noun` is the user-facing word for the kind of service.
-    #[error("image {image:?} cannot be looked up, so {noun} {service:?} stays on {digest:.19}: {why}")]
+    #[error("cannot resolve image {image:?}, so {noun} {service:?} stays on {digest:.19}: {why}")]
     StaysOnPin { noun: &'static str, service: ServiceName, image: String, digest: String, why: String },
     /// Only a warning.
     #[error(
-        "image {image:?} cannot be looked up, so {noun} {service:?} runs what its first pull brings, or else each \
-         node's own copy: {why}"
+        "cannot resolve image {image:?}, so {noun} {service:?} runs the image from its first pull, or each node's \
+         local image if the pull fails: {why}"
     )]
     Unpinned { noun: &'static str, service: ServiceName, image: String, why: String },
     /// Only a warning.
     #[error(
-        "{service} keeps its image although the tag {image} has moved to another, because {holder} has data: {hazard}. Back \
-         the data up, and take the new image with `jaco apply --pull`"
+        "tag {image} points to a new image, but {service} keeps its current one because {holder} has data: \
+         {hazard}; back up the data, then update the image with `jaco apply --pull`"
     )]
     HeldBack { service: ServiceName, holder: ServiceName, image: String, hazard: String },
     #[error(
-        "{service} has data, and its new image was not applied: {hazard}. Name the old version in the tag of its base image, or \
-         take a backup and apply with `--pull`"
+        "the new image of {service} was not applied because the service has data: {hazard}; specify the old version \
+         in the tag of its base image, or take a backup and apply with `--pull`"
     )]
     BuiltOnOtherVersion { service: ServiceName, hazard: String },
     #[error(
-        "image {image:?} of service {service:?} is made for {}, and {misfit}; build it for that architecture, or set \
-         `platform` if there is an emulator",
+        "image {image:?} of service {service:?} is built for {}, but {misfit}; build it for that architecture, or \
+         set `platform` if an emulator is installed",
         joined(made_for)
     )]
     OtherArchitecture { service: ServiceName, image: String, made_for: BTreeSet<String>, misfit: Misfit },
-    #[error("{0:.80} is no name with a tag; give the image one with `docker tag`, and push that")]
+    #[error("{0:.80} is not an image name with a tag; tag the image with `docker tag`, and push that name")]
     NoTag(String),
-    #[error("{identity} has pushed {limit} tags; remove some with `jaco image remove`")]
+    #[error("{identity} has reached the limit of {limit} pushed tags; remove some with `jaco image remove`")]
     TooManyTags { identity: String, limit: usize },
-    #[error("{identity} may remove no image that was pushed as {image:.80}; other images go with their last revision")]
+    #[error(
+        "found no image pushed as {image:.80} that {identity} may remove; other images are deleted with the last \
+         revision that uses them"
+    )]
     NothingToRemove { identity: String, image: String },
 }
 

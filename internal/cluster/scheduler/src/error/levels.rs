@@ -5,40 +5,43 @@ use jaco_types::{ErrorCode, UserError};
 /// A feature that requires a higher cluster feature level.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum MissingFeature {
-    #[error("a node runs a version without external networks: upgrade every node first")]
+    #[error("a node runs a version that does not support external networks; upgrade all nodes first")]
     ExternalNetworks,
-    #[error("a node runs a version without `keep_client_address` and `gw_priority`: upgrade every node first")]
+    #[error(
+        "a node runs a version that does not support `keep_client_address` and `gw_priority`; upgrade all nodes \
+         first"
+    )]
     ClientAddresses,
-    #[error("a node runs a version without `ipam` subnets: upgrade every node first")]
+    #[error("a node runs a version that does not support `ipam` subnets; upgrade all nodes first")]
     FixedSubnets,
     #[error(
-        "a node runs a version without HTTPS, wildcards, the options of routes, and the host ports 80 and 443: upgrade \
-         every node first"
+        "a node runs a version that does not support HTTPS, wildcard domains, route options, or host ports 80 and \
+         443; upgrade all nodes first"
     )]
     Https,
     #[error(
-        "a node runs a version without project files, secrets, volume commands, placement rules and services that end: \
-         upgrade every node first"
+        "a node runs a version that does not support project files, secrets, volume commands, placement rules or \
+         one-shot services; upgrade all nodes first"
     )]
     Projects,
     #[error(
-        "a node runs a version without rollout settings, jobs, autoscaling, placeholders and cordons: upgrade every \
-         node first"
+        "a node runs a version that does not support rollout settings, jobs, autoscaling, placeholders or \
+         cordoning; upgrade all nodes first"
     )]
     Rollouts,
-    #[error("a node runs a version without `probe` and `max_5xx`: upgrade every node first")]
+    #[error("a node runs a version that does not support `probe` and `max_5xx`; upgrade all nodes first")]
     Probes,
-    #[error("a node does not know this command: upgrade every node first")]
+    #[error("a node runs a version that does not support this command; upgrade all nodes first")]
     VolumeCopies,
-    #[error("a node runs a version that would not keep a token within its deployments: upgrade every node first")]
+    #[error("a node runs a version that would not restrict a scoped token to its deployments; upgrade all nodes first")]
     LimitedTokens,
-    #[error("a node runs a version without previews: upgrade every node first")]
+    #[error("a node runs a version that does not support previews; upgrade all nodes first")]
     Previews,
-    #[error("a node runs a version without sandboxes: upgrade every node first")]
+    #[error("a node runs a version that does not support sandboxes; upgrade all nodes first")]
     Sandboxes,
     /// Only a warning.
     #[error(
-        "`restart` in `depends_on` of {} has no effect yet: upgrade every node, and apply again",
+        "`restart` in `depends_on` of {} has no effect yet; upgrade all nodes and apply again",
         services.join(", ")
     )]
     DependentRestarts { services: Vec<String> },

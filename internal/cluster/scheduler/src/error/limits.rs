@@ -7,30 +7,30 @@ use jaco_types::{DeploymentName, Domain, NetworkName, Requester, SecretName, Ser
 /// message.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Excess {
-    #[error("the cluster's secret {0}")]
+    #[error("the cluster secret {0}")]
     Secret(SecretName),
-    #[error("a secret, a path, a volume, a network or a domain for previews")]
+    #[error("a secret, path, volume, network or domain for previews")]
     PreviewRules,
     #[error("{name} to the external network {network}")]
     NameInNetwork { network: NetworkName, name: String },
-    #[error("the volume {volume}, whose `name` begins with neither `{deployment}_` nor `{deployment}-`")]
+    #[error("the volume {volume}, whose `name` does not start with `{deployment}_` or `{deployment}-`")]
     ForeignVolumeName { volume: String, deployment: DeploymentName },
-    #[error("the volume {0}, as that name is taken")]
+    #[error("the volume {0}, because that name is already in use")]
     TakenVolume(String),
-    #[error("this mount of the node's path {0}")]
+    #[error("this bind mount of the host path {0}")]
     Bind(String),
-    #[error("the container name {0}, as that name is taken")]
+    #[error("the container name {0}, because that name is already in use")]
     ContainerName(String),
     #[error("the route {domain}{path}, which overlaps a domain of another deployment")]
     Route { domain: Domain, path: String },
     #[error("the image {image:.200}, {objection}")]
     Image { service: ServiceName, image: String, objection: ImageObjection },
     #[error(
-        "may not run a node's own copy of {image:.200}; give service {service} `pull_policy: always`, or let an \
-         identity without a limit apply it once"
+        "may not run a node's local copy of {image:.200}; set `pull_policy: always` on service {service}, or have \
+         an unscoped identity apply it once"
     )]
     LocalCopy { service: ServiceName, image: String },
-    #[error("may not make previews of {0}")]
+    #[error("may not create previews of {0}")]
     PreviewOf(DeploymentName),
     #[error("may apply {0} only with --preview")]
     NotAsPreview(DeploymentName),
@@ -39,19 +39,19 @@ pub(crate) enum Excess {
 /// Why a scoped identity may not reference an image.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ImageObjection {
-    #[error("which an engine may take for an id unless it has a tag")]
+    #[error("which Docker may interpret as an image ID unless it has a tag")]
     MayBeId,
-    #[error("which names no repository")]
+    #[error("which does not name a repository")]
     NoRepository,
-    #[error("as such names are the cluster's own")]
+    #[error("because such names are reserved for the cluster")]
     NameOfCluster,
-    #[error("which is another deployment's")]
+    #[error("which belongs to another deployment")]
     ForeignDigest,
     #[error("which was pushed for all deployments")]
     PushedForAll,
-    #[error("whose registry is on the node itself or in a container")]
+    #[error("whose registry runs on the node itself or in a container")]
     InnerRegistry,
-    #[error("whose repository is behind a login of the cluster, and another deployment's")]
+    #[error("whose repository belongs to another deployment and is accessed with the cluster's registry credentials")]
     ForeignRepository,
 }
 

@@ -6,36 +6,45 @@ use jaco_types::{DeploymentName, ErrorCode, Hostname, NetworkName, Scope, Servic
 /// Why a network cannot be created, removed or used by a deployment.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum NetworkError {
-    #[error("the network name {0:?} must start with a letter or digit")]
+    #[error("network name {0:?} must start with a letter or digit")]
     BadFirstCharacter(NetworkName),
-    #[error("the network {0:?} exists already")]
+    #[error("network {0:?} already exists")]
     Exists(NetworkName),
-    #[error("a cluster has at most {limit} external networks; remove one with `jaco network remove`")]
+    #[error("a cluster can have at most {limit} external networks; remove one with `jaco network remove`")]
     TooMany { limit: usize },
-    #[error("there is no external network {0:?}; `jaco network list` shows those there are")]
+    #[error("external network {0:?} not found; run `jaco network list` to list external networks")]
     NotFound(NetworkName),
     #[error(
-        "there is no external network {0:?}; an admin creates it with `jaco network create {0}`, and every deployment \
-         that shares it declares it with `external: true`: the own networks of a deployment cannot be joined"
+        "external network {0:?} not found; an admin must create it with `jaco network create {0}`, and every \
+         deployment that shares it must declare it with `external: true`; a deployment's own networks cannot be \
+         shared"
     )]
     NotCreated(NetworkName),
     #[error(
-        "deployment {user:?} uses the network {network:?}; take it out of that compose file, or delete the deployment"
+        "network {network:?} is in use by deployment {user:?}; remove it from that deployment's compose file, or \
+         delete the deployment"
     )]
     InUse { network: NetworkName, user: DeploymentName },
-    #[error("service {0:?} has an `ipv4_address` and more than one replica; remove the address, or set `replicas: 1`")]
+    #[error(
+        "service {0:?} sets `ipv4_address` and has more than one replica; remove the address, or set `replicas: 1`"
+    )]
     AddressForSeveral(ServiceName),
-    #[error("a deployment has at most {limit} network aliases; remove some")]
+    #[error("a deployment can have at most {limit} network aliases; remove some of them")]
     TooManyAliases { limit: usize },
-    #[error("the network {scope} would get the bridge {bridge}, which another network has; rename it")]
+    #[error(
+        "network {scope} would use the bridge name {bridge}, which another network already uses; rename the network"
+    )]
     BridgeTaken { scope: Scope, bridge: String },
-    #[error("the subnet {subnet} overlaps {range}, {owner}; choose another one, or remove `ipam`")]
+    #[error("subnet {subnet} overlaps {range}, {owner}; choose a different subnet, or remove `ipam`")]
     Overlap { network: NetworkName, subnet: Ipv4Net, range: Ipv4Net, owner: RangeOwner },
-    #[error("service {service:?} is global, but network {network:?} has an `ipam` subnet and so exists on one node")]
+    #[error(
+        "service {service:?} is global, but network {network:?} has an `ipam` subnet and therefore exists on only \
+         one node"
+    )]
     GlobalInFixedSubnet { service: ServiceName, network: NetworkName },
     #[error(
-        "network {network:?} has an `ipam` subnet and so exists on one node, but its services are on {}; pin them to \
-         one host, or remove `ipam`",
+        "network {network:?} has an `ipam` subnet and therefore exists on only one node, but its services are on \
+         {}; pin them to one host, or remove `ipam`",
         hosts.join(", ")
     )]
     FixedSubnetOnSeveralHosts { network: NetworkName, hosts: Vec<String> },
@@ -50,7 +59,7 @@ pub(crate) enum RangeOwner {
     Mesh,
     #[error("a network of deployment {0:?}")]
     Deployment(DeploymentName),
-    #[error("a network of host {0}")]
+    #[error("a network on host {0}")]
     Host(Hostname),
 }
 

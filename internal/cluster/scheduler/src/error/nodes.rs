@@ -9,19 +9,19 @@ use jaco_types::{ErrorCode, Hostname, UserError};
 pub(crate) enum JoinError {
     #[error("this node already belongs to cluster {name:?}; nothing was changed")]
     AlreadyFounded { name: String, cluster_id: String },
-    #[error("a cluster's name has at most {most_bytes} bytes and no control characters")]
+    #[error("a cluster name must be at most {max_bytes} bytes long and must not contain control characters")]
     BadClusterName { most_bytes: usize },
-    #[error("a join token lives for more than nothing and at most 7 days (168h)")]
+    #[error("a join token's lifetime must be greater than zero and at most 7 days (168h)")]
     BadLifetime,
-    #[error("this join token is not known; issue one with `jaco node issue-join-token`")]
+    #[error("unknown join token; issue one with `jaco node issue-join-token`")]
     UnknownToken,
-    #[error("this join token has expired; issue another one with `jaco node issue-join-token`")]
+    #[error("the join token has expired; issue a new one with `jaco node issue-join-token`")]
     ExpiredToken,
-    #[error("this join token was used by another node; issue another one with `jaco node issue-join-token`")]
+    #[error("the join token was already used by another node; issue a new one with `jaco node issue-join-token`")]
     UsedToken,
     #[error(
-        "a member is named {0} already: give this node another `hostname` in jacod.yaml, or remove the other one first \
-         with `jaco node remove {0}`"
+        "the cluster already has a node named {0}; set a different `hostname` in this node's jacod.yaml, or first \
+         remove the other node with `jaco node remove {0}`"
     )]
     AlreadyMember(Hostname),
 }
@@ -46,25 +46,25 @@ impl From<JoinError> for UserError {
 /// Why a node command is rejected.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum NodeError {
-    #[error("there is no node {0}; `jaco node list` shows those there are")]
+    #[error("node {0} not found; run `jaco node list` to list nodes")]
     NotFound(Hostname),
     #[error(
-        "a node has at most {most} labels, whose names and values have 1 to {most_bytes} letters, digits, `.`, `_`, \
-         `-` and `/`"
+        "a node can have at most {max} labels, and each label name and value must \
+             consist of 1 to {max_bytes} letters, digits, `.`, `_`, `-` or `/`"
     )]
     BadLabels { most: usize, most_bytes: usize },
     #[error(
-        "{0} is the last member: a cluster cannot lose it; to end the cluster, stop jacod and move its data directory \
-         away"
+        "cannot remove {0}: it is the last node of the cluster; to shut down the cluster, stop jacod and move its \
+         data directory aside"
     )]
     LastMember(Hostname),
-    #[error("{0} is being removed; once it is gone it can join again")]
+    #[error("{0} is being removed; it can join again after the removal completes")]
     BeingRemoved(Hostname),
-    #[error("{hostname} cannot be emptied: {stranded}")]
+    #[error("cannot drain {hostname}: {stranded}")]
     CannotBeEmptied { hostname: Hostname, stranded: Stranded },
     #[error(
-        "these services are stopped, and their data is on {hostname}: {services}. Copy it first; or accept with `jaco \
-         node remove --force` that they wait until it is restored or given up"
+        "these stopped services have data on {hostname}: {services}; copy the data first, or run `jaco node remove \
+         --force`, after which they wait until the data is restored or abandoned"
     )]
     HasStoppedData { hostname: Hostname, services: String },
 }
@@ -85,13 +85,14 @@ impl fmt::Display for Stranded {
         let Stranded { without_node, with_data, .. } = self;
         let mut reasons = Vec::new();
         if !without_node.is_empty() {
-            reasons.push(format!("no other node can take {without_node}: add a node, or change the placement"));
+            reasons.push(format!("no other node is eligible for {without_node}: add a node, or change the placement"));
         }
         if !with_data.is_empty() {
-            let bring = if self.is_alive { "`jaco volume move` brings data along; " } else { "" };
+            let bring = if self.is_alive { "move the data with `jaco volume move`, or " } else { "" };
             reasons.push(format!(
-                "data or `reschedule: never` keeps {with_data} there. {bring}`reschedule: always` lets a replica start \
-                 elsewhere without its data; after `jaco node remove --force` it waits for its named volumes"
+                "data or `reschedule: never` prevents rescheduling {with_data}: {bring}set `reschedule: always` to \
+                 let a replica start elsewhere without its data; after `jaco node remove --force`, a replica waits \
+                 for its named volumes"
             ));
         }
         f.write_str(&reasons.join("; "))

@@ -5,56 +5,66 @@ use jaco_types::{DeploymentName, ErrorCode, NetworkName, SecretName, ServiceName
 /// Why a preview, or a deployment that would conflict with previews, is rejected.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum PreviewError {
-    #[error("{0} is no name of a preview")]
+    #[error("{0} is not a valid preview name")]
     BadName(DeploymentName),
-    #[error("there is no deployment {0}, from which a preview would take its rules; apply that first")]
+    #[error("deployment {0} not found; apply it first, because a preview takes its rules from the original deployment")]
     NoOriginal(DeploymentName),
-    #[error("{0} is a preview itself, and has none")]
+    #[error("{0} is itself a preview and cannot have previews")]
     OriginalIsPreview(DeploymentName),
     #[error(
-        "--ttl must be above 0 and at most {}, which is `previews.max_ttl` of the original",
+        "--ttl must be greater than 0 and at most {}, the original deployment's `previews.max_ttl`",
         in_largest_unit(*max_ms)
     )]
     BadTtl { max_ms: u64 },
-    #[error("a preview may have {limit} {unit}, and this one has {count}")]
+    #[error("a preview can have at most {limit} {unit}, but this one has {count}")]
     TooLarge { unit: &'static str, limit: usize, count: usize },
-    #[error("a preview of {original} may not have {what}")]
+    #[error("a preview of {original} may not use {what}")]
     BeyondRules { original: DeploymentName, what: Forbidden },
     #[error(
-        "a preview does not get the cluster's secret {secret}; set another secret, and apply {original} with \
+        "a preview may not use the cluster secret {secret}; create a separate secret, and apply {original} with \
          `previews: {{secrets: {{{secret}: OTHER}}}}` in jaco.yaml"
     )]
     SecretNotReplaced { original: DeploymentName, secret: SecretName },
     #[error(
-        "service {service} reaches the host by {}, which no preview may; leave that out for previews",
+        "service {service} requests host access through {}, which previews may not have; omit these settings for \
+         previews",
         fields.join(",")
     )]
     ReachesHost { service: ServiceName, fields: Vec<&'static str> },
-    #[error("service {0} is built in the host's network, which no preview may; leave that out for previews")]
+    #[error("service {0} is built with host networking, which previews may not use; omit that setting for previews")]
     BuildsOnHost(ServiceName),
-    #[error("{identity} may not reach the host, as the external volume {volume} in `previews.volumes` does")]
+    #[error(
+        "{identity} lacks the host access permission, which the external volume {volume} in `previews.volumes` \
+         requires"
+    )]
     OpensVolume { identity: String, volume: String },
-    #[error("another deployment serves {0}; choose another label, or another `previews.domain`")]
+    #[error("another deployment already serves {0}; choose a different label or a different `previews.domain`")]
     DomainTaken(String),
-    #[error("{0} is a preview; apply it with --preview, or choose another name")]
+    #[error("{0} is a preview; apply it with --preview, or choose a different name")]
     NameOfPreview(DeploymentName),
-    #[error("the name {name} is kept for a preview of {original}; choose another")]
+    #[error("the name {name} is reserved for a preview of {original}; choose a different name")]
     NameKept { name: DeploymentName, original: DeploymentName },
-    #[error("{0} is a deployment that is no preview; choose another label")]
+    #[error("deployment {0} already exists and is not a preview; choose a different label")]
     NameOfDeployment(DeploymentName),
-    #[error("another deployment has made the volume {0}; choose another label")]
+    #[error("volume {0} was created by another deployment; choose a different label")]
     ForeignVolume(String),
-    #[error("an earlier deployment has left the volume {0}; remove it, or choose another label")]
+    #[error("volume {0} is left over from an earlier deployment; remove it, or choose a different label")]
     LeftVolume(String),
     #[error(
-        "the end of an earlier {name} still waits for {}; try again in a moment. If that lasts, `jaco node status` \
-         there says why; a node that is down must return or be removed",
+        "deletion of an earlier {name} is still waiting for {}; retry in a moment, and if this persists, run `jaco \
+         node status` there to see why; a node that is down must return or be removed",
         hosts_or_leader(hosts)
     )]
     StillEnding { name: DeploymentName, hosts: Vec<String> },
-    #[error("{original} may have {limit} previews at once; delete one, or raise `previews.max` and apply {original}")]
+    #[error(
+        "{original} can have at most {limit} previews at a time; delete one, or raise `previews.max` and apply \
+         {original}"
+    )]
     TooMany { original: DeploymentName, limit: u32 },
-    #[error("too many ended previews of {0} wait for a node to delete their data; see `jaco node list`")]
+    #[error(
+        "too many deleted or expired previews of {0} are waiting for a node to delete their data; see `jaco node \
+         list`"
+    )]
     NoFreeSlot(DeploymentName),
 }
 

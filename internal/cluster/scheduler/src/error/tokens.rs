@@ -6,26 +6,33 @@ use jaco_types::{DeploymentName, ErrorCode, Rights, UserError};
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum TokenError {
     #[error(
-        "{requester:?} may not issue a token {}, as its own has less; issue it by the control socket of a node, or \
-         with a token that has these rights",
+        "{requester:?} may not issue a token {}, because its own token has fewer permissions; issue it through a \
+         node's control socket, or with a token that has these permissions",
         described(*wanted)
     )]
     MoreRights { requester: String, wanted: Rights },
     #[error(
-        "a token with --deployment can have neither the role admin nor --allow-privileged: both reach the host, and so \
-         every deployment on it"
+        "a token with --deployment cannot have the admin role or --allow-privileged, because both grant host access \
+         and therefore access to every deployment on the host"
     )]
     LimitedButReachesHost,
-    #[error("{0} is no preview but is named like one, so this token would reach it; delete it first")]
+    #[error(
+        "deployment {0} is not a preview but is named like one, so this token would have access to it; delete it \
+         first"
+    )]
     NamedLikePreview(DeploymentName),
-    #[error("{0} has a token already: revoke it first with `jaco token revoke {0}`, or choose another name")]
+    #[error("{0} already has a token; revoke it first with `jaco token revoke {0}`, or choose a different name")]
     Exists(String),
-    #[error("there is no identity {0:?}; `jaco token list` shows those there are")]
+    #[error("identity {0:?} not found; run `jaco token list` to list identities")]
     NotFound(String),
 }
 
 fn described(rights: Rights) -> String {
-    if rights.allows_privileged { "with --allow-privileged".to_owned() } else { format!("of role {}", rights.role) }
+    if rights.allows_privileged {
+        "with --allow-privileged".to_owned()
+    } else {
+        format!("with the {} role", rights.role)
+    }
 }
 
 impl From<TokenError> for UserError {

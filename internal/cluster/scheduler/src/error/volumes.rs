@@ -5,33 +5,36 @@ use jaco_types::{DeploymentName, Divergence, ErrorCode, Hostname, NodeMark, Repl
 /// Why a volume move would lose data or leave a replica without a node.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum MoveError {
-    #[error("no replica has its data in {volume} on that node; `jaco volume list` shows where the volume is in use")]
+    #[error(
+        "no replica stores its data in {volume} on that node; run `jaco volume list` to see where the volume is in \
+         use"
+    )]
     Unused { volume: String },
-    #[error("{0} takes no replicas now; see `jaco node list`")]
+    #[error("{0} is not accepting new replicas; see `jaco node list`")]
     NotEligible(Hostname),
     #[error("{}", NodeMark::why_data_waits(host))]
     DataWaits { host: String },
-    #[error("service {service} cannot move to {to}: {obstacle}")]
+    #[error("cannot move service {service} to {to}: {obstacle}")]
     CannotFollow { service: ServiceName, to: Hostname, obstacle: MoveObstacle },
-    #[error("{to} has data in {volume} already")]
+    #[error("{to} already has data in {volume}")]
     AlreadyThere { to: Hostname, volume: String },
     #[error(
-        "{to} has a diverged copy of {name}, with {writes}; move to another node. {}",
+        "{to} has a diverged copy of {name}, with {writes}; choose a different node. {}",
         Divergence::advice(name, to.as_str())
     )]
     Diverged { to: Hostname, name: String, writes: Divergence },
     #[error(
-        "{to} has other data of {name}; move to another node, or save that data with `jaco volume backup` and run \
-         `jaco volume remove {volume} --node {to}`"
+        "{to} already has different data for {name}; choose a different node, or back up that data with `jaco \
+         volume backup` and run `jaco volume remove {volume} --node {to}`"
     )]
     OtherDataThere { to: Hostname, name: String, volume: String },
-    #[error("{0} of another deployment would stay on the old copy; stop its service first")]
+    #[error("replica {0} of another deployment would keep using the old copy; stop its service first")]
     ForeignReplica(ReplicaId),
-    #[error("{0} is being replaced; try again when the rollout is over")]
+    #[error("{0} is being replaced; retry when the rollout has finished")]
     BeingReplaced(ReplicaId),
     #[error(
-        "{0} also has an anonymous volume or a changed file without a record, which a move would leave behind; try \
-         again when it runs, and every node has version 0.0.3"
+        "{0} also has an anonymous volume or a modified file that is not recorded yet, and a move would leave it \
+         behind; retry when the replica is running and all nodes run version 0.0.3 or later"
     )]
     UnrecordedData(ReplicaId),
 }
@@ -39,20 +42,21 @@ pub(crate) enum MoveError {
 /// Why a service cannot move to a node together with its volumes.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum MoveObstacle {
-    #[error("each of its replicas has a volume of its own; use backup and restore")]
+    #[error("each of its replicas has its own volume; use backup and restore instead")]
     VolumePerReplica,
-    #[error("its placement does not allow that node; apply one that allows both nodes first")]
+    #[error("its placement does not allow that node; first apply a placement that allows both nodes")]
     Placement,
-    #[error("it writes to a path of its node")]
+    #[error("it writes to a host path")]
     WritesToSystem,
-    #[error("that node lacks a path that it mounts")]
+    #[error("a host path that it mounts does not exist on that node")]
     MissingPath,
-    #[error("it has a volume that is external or has driver_opts")]
+    #[error("it mounts a volume that is external or has driver_opts")]
     SpecialVolume,
     #[error("its network has a fixed subnet")]
     FixedSubnet,
     #[error(
-        "it writes to a path of its node; bring that there first, and choose it with `jaco volume use PATH --node NODE`"
+        "it writes to a host path; copy that data to the destination node first, and select it with `jaco volume \
+         use PATH --node NODE`"
     )]
     PathNotBrought,
 }
@@ -66,33 +70,35 @@ impl From<MoveError> for UserError {
 /// Why a volume copy cannot be selected or abandoned. `name` is the user-facing volume name.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum CopyError {
-    #[error("{name} was given up or restored meanwhile; see `jaco volume list`")]
+    #[error("{name} was abandoned or restored in the meantime; see `jaco volume list`")]
     NotAwaited { name: String },
     #[error(
-        "{host} is drained or removed with --force, so no replica would start on its data; run `jaco node uncordon \
-         {host}` first"
+        "{host} was drained or is being removed with --force, so no replica would start on its data; run `jaco node \
+         uncordon {host}` first"
     )]
     NodeIsForced { host: String },
-    #[error("no replica lacks {name}; apply its service first, with 0 replicas")]
+    #[error("no replica is missing {name}; first apply its service with 0 replicas")]
     NotLacked { name: String },
-    #[error("the copy on {host} is a valid one already")]
+    #[error("the copy on {host} is already valid")]
     AlreadyValid { host: String },
     #[error(
-        "the copy on {host} is there, and no replica waits for it; to empty it, stop its services and delete its files"
+        "the copy on {host} is not missing, and no replica is waiting for it; to empty it, stop its services and \
+         delete its files"
     )]
     PathIsThere { host: String },
     #[error(
-        "the copy on {host} is there, and no replica waits for it; to empty it, stop its services and run `jaco volume \
-         remove`"
+        "the copy on {host} is not missing, and no replica is waiting for it; to empty it, stop its services and \
+         run `jaco volume remove`"
     )]
     VolumeIsThere { host: String },
     #[error(
-        "several replicas share the copy on {host}, and all would leave it; pass `--instead-of {host}` if that is meant"
+        "several replicas share the copy on {host}, and all of them would abandon it; pass `--instead-of {host}` to \
+         confirm"
     )]
     Shared { host: String },
-    #[error("replicas have their copies on {}; name the one to give up with {flag}", hosts.join(", "))]
+    #[error("the replicas have copies on {}; select the copy to abandon with {flag}", hosts.join(", "))]
     Ambiguous { hosts: Vec<String>, flag: &'static str },
-    #[error("there is no such valid copy; `jaco volume list` shows those there are")]
+    #[error("no matching valid copy found; run `jaco volume list` to list the copies")]
     NotFound,
 }
 
@@ -115,7 +121,7 @@ impl From<CopyError> for UserError {
 /// Why a one-off container of a service cannot be placed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum OneOffError {
-    #[error("service {0} is exclusive, or shares the namespaces or mounts of another; use `jaco exec`")]
+    #[error("service {0} is exclusive, or shares the namespaces or mounts of another service; use `jaco exec` instead")]
     CannotRunAlone(ServiceName),
     /// Contains the same reason as the deployment status.
     #[error("{0}")]
@@ -137,9 +143,9 @@ impl From<OneOffError> for UserError {
 /// The error for adding a second replica to a database.
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "{service} keeps a database in {data}, and JACO does not replicate it. A second replica would start empty under the \
-     same DNS name, or run on the same files. Keep one replica; if the program replicates itself, pass --split-data to \
-     `jaco scale` or `jaco apply`"
+    "{service} stores a database in {data}, which JACO does not replicate. A second replica would start empty under \
+     the same DNS name, or run on the same files. Keep one replica or, if the database handles replication itself, \
+     pass --split-data to `jaco scale` or `jaco apply`"
 )]
 pub(crate) struct SplitDatabase {
     pub(crate) service: ServiceName,
@@ -157,8 +163,8 @@ impl From<SplitDatabase> for UserError {
 /// The error for two services that would run the same database on the same files.
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "{} and {} would run the same database on {data}, which corrupts it. Give each a volume of its own; if only one \
-     of them opens the files, pass --split-data",
+    "{} and {} would run the same database on {data}, which would corrupt it; give each service its own volume, or \
+     pass --split-data if only one of them opens the files",
     services[0],
     services[1]
 )]

@@ -53,16 +53,19 @@ impl fmt::Display for Hazard {
         match self {
             Hazard::MajorVersion { variable, old, new } => write!(
                 f,
-                "it changes the major version from {old} to {new} ({variable}), and a rollback does not restore the data"
+                "the new image changes the major version from {old} to {new} ({variable}), and a rollback does not \
+                 restore the data"
             ),
             Hazard::VolumePaths { old, new } => write!(
                 f,
-                "it changes the paths of its volumes from {} to {}, so the service may start empty",
+                "the new image changes the volume paths from {} to {}, so the service may start empty",
                 listed(old),
                 listed(new)
             ),
-            Hazard::DataDirectory { variable } => write!(f, "it changes {variable}, so the service may start empty"),
-            Hazard::Unknown { why } => write!(f, "it could not be compared with the old one: {why}"),
+            Hazard::DataDirectory { variable } => {
+                write!(f, "the new image changes {variable}, so the service may start empty")
+            }
+            Hazard::Unknown { why } => write!(f, "the new image could not be compared with the old one: {why}"),
         }
     }
 }
@@ -111,7 +114,7 @@ pub(crate) fn hazard(configs: &Configs, old: &str, new: &str) -> Option<Hazard> 
     let config = |digest: &str| match configs.get(digest) {
         Some(Ok(config)) => Ok(config),
         Some(Err(why)) => Err(Hazard::Unknown { why: why.clone() }),
-        None => Err(Hazard::Unknown { why: "the service has changed meanwhile".to_owned() }),
+        None => Err(Hazard::Unknown { why: "the service changed in the meantime".to_owned() }),
     };
     let (old, new) = match (config(old), config(new)) {
         (Ok(old), Ok(new)) => (old, new),
@@ -186,14 +189,14 @@ fn unknown_version(view: &View, spec: &DeploymentSpec, name: &ServiceName) -> Op
     let has_data = || written_copies(view, spec, name).any(|copy| !copy.writers.is_empty());
     if predecessor(view, spec, name).is_none() && has_data() {
         return Some(format!(
-            "{name} starts on existing data, and {image} may be another major version than the one that wrote it; \
-             name the version in the tag"
+            "{name} starts on existing data, and {image} may be a different major version than the one that wrote \
+             the data; specify the version in the tag"
         ));
     }
     (service.pull_policy == PullPolicy::Missing && service.container.pin().is_none()).then(|| {
         format!(
-            "{name} has no pin, so after a move or a restore {image} may be another major version than the one \
-             that wrote its data; name the version in the tag"
+            "{name} has no pinned digest, so after a move or a restore, {image} may be a different major version \
+             than the one that wrote its data; specify the version in the tag"
         )
     })
 }
@@ -214,13 +217,12 @@ fn moved_data_path(view: &View, spec: &DeploymentSpec, name: &ServiceName) -> Op
         let mut same = new.mounts.iter().filter(|new| is_same_data(old, new));
         let is_kept = same.clone().any(|new| Path::new(new.target()) == Path::new(old.target()));
         let moved = same.next().filter(|_| old.is_writable_state() && !is_kept)?;
-        Some(format!("mounts the data of {} at {} now", old.target(), moved.target()))
+        Some(format!("moves the data mount from {} to {}", old.target(), moved.target()))
     };
     let has_changed = |variable: &&str| old.environment.get(*variable) != new.environment.get(*variable);
-    let of_variable =
-        || DATA_DIRECTORIES.into_iter().find(has_changed).map(|variable| format!("gets another {variable}"));
+    let of_variable = || DATA_DIRECTORIES.into_iter().find(has_changed).map(|variable| format!("changes {variable}"));
     let change = old.mounts.iter().find_map(of_mount).or_else(of_variable)?;
-    Some(format!("{name} {change}, so it may not find its files, and start empty; no file is deleted"))
+    Some(format!("{name} {change}, so it may not find its files and may start empty; no files are deleted"))
 }
 
 /// Returns the image change notices for a spec whose digests are pinned.
@@ -234,10 +236,10 @@ pub fn image_changes(view: &View, spec: &DeploymentSpec, configs: &Configs) -> V
             // A dry run has not built the image yet.
             (_, None) if service.image_source == ImageSource::Cluster => return None,
             (None, None) if old.image == new.image => return None,
-            (None, _) | (_, None) => Some(Hazard::Unknown { why: "one of the two has no pin".to_owned() }),
+            (None, _) | (_, None) => Some(Hazard::Unknown { why: "one of the images has no pinned digest".to_owned() }),
         };
         let gets = if new.pin().is_some() { "gets" } else { "may get" };
-        let what = format!("{name} has data, and {gets} another image of {}", new.image);
+        let what = format!("{name} has data and {gets} a different image for {}", new.image);
         let text = hazard.as_ref().map_or(what.clone(), |hazard| format!("{what}; {hazard}"));
         Some(ImageChange { text, is_hazardous: hazard.is_some() })
     };

@@ -92,7 +92,7 @@ pub fn command_rollouts(
         RolloutCommand::Pause => Transition {
             event: "rollout_paused",
             state: RolloutState::Paused,
-            reason: format!("paused by {}; `jaco rollout resume {name}` or an apply goes on", by.identity),
+            reason: format!("paused by {}; continue with `jaco rollout resume {name}` or a new apply", by.identity),
             new_attempts: 0,
         },
         RolloutCommand::Resume => Transition {

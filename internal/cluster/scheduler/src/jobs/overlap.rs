@@ -20,15 +20,15 @@ impl Unfinished<'_> {
     pub(super) fn awaited(&self, cluster: &Cluster<'_>) -> String {
         let is_alive = cluster.availability(self.node).is_alive();
         match cluster.get(self.node) {
-            Some(node) if !is_alive => format!("the end of {} on {}", self.replica, silent(node.hostname.as_str())),
-            Some(_) | None => format!("the end of {}", self.replica),
+            Some(node) if !is_alive => format!("{} to exit on {}", self.replica, silent(node.hostname.as_str())),
+            Some(_) | None => format!("{} to exit", self.replica),
         }
     }
 }
 
 /// Describes a node that is down, with the remedy.
 pub(super) fn silent(hostname: &str) -> String {
-    format!("{hostname}, which does not answer; if that node is off for good, run `jaco node remove {hostname}`")
+    format!("{hostname}, which is unresponsive; if that node is permanently down, run `jaco node remove {hostname}`")
 }
 
 /// Returns a run's container until its node has reported that it exited.

@@ -81,6 +81,6 @@ impl<'a> PreDeploy<'a> {
     /// Returns the failed job and a sentence that gives the reason.
     pub(crate) fn failure(&self) -> Option<(&'a ServiceName, String)> {
         let (name, run) = self.awaited.first().zip(self.run.filter(|run| run.state == RunState::Failed))?;
-        Some((name, format!("the pre_deploy job {name} failed: {}", run.reason)))
+        Some((name, format!("pre_deploy job {name} failed: {}", run.reason)))
     }
 }

@@ -43,8 +43,8 @@ impl JobPlanner<'_> {
         }
         if run.state == RunState::Running {
             let silent = replica.filter(|replica| cluster.is_missed(replica.node));
-            let reason =
-                silent.map(|replica| format!("it may still run on {}", overlap::silent(replica.hostname.as_str())));
+            let reason = silent
+                .map(|replica| format!("it may still be running on {}", overlap::silent(replica.hostname.as_str())));
             return JobRun { reason: reason.unwrap_or_default(), ..run };
         }
         let Some(service) = self.service else { return run };
@@ -82,14 +82,14 @@ impl JobPlanner<'_> {
         };
         let reasons = [
             (!is_pending && replica.is_none(), "its container was removed"),
-            (replica.is_some_and(is_lost), "its node is down, and it may have done a part of its work"),
+            (replica.is_some_and(is_lost), "its node is down; it may have completed part of its work"),
             (replica.is_some_and(|replica| cluster.is_forced(replica.node)), "its node was drained with --force"),
             (
                 self.deadline_of(run).is_some_and(|deadline| deadline <= self.now_ms),
-                "it did not end within its `deadline`",
+                "it did not finish within its `deadline`",
             ),
-            (self.spec.concurrency == Concurrency::Replace && !is_newest, "a newer run has replaced it"),
-            (is_pending && (is_called_off || self.service.is_none()), "its revision is not active any more"),
+            (self.spec.concurrency == Concurrency::Replace && !is_newest, "it was replaced by a newer run"),
+            (is_pending && (is_called_off || self.service.is_none()), "its revision is no longer active"),
             (self.service.is_some_and(|service| service.stopped.is_some()), "the job was stopped"),
         ];
         reasons.into_iter().find_map(|(applies, reason)| applies.then(|| Err(reason.to_owned())))
@@ -105,7 +105,7 @@ impl JobPlanner<'_> {
     ) -> Result<(), String> {
         let JobsInput { pass, deployment, spec, .. } = *self.input;
         if let Some(awaited) = self.awaited(run, service, cluster) {
-            return Err(format!("it waits for {awaited}"));
+            return Err(format!("it is waiting for {awaited}"));
         }
         if let Some(ambiguous) = data::ambiguous(pass.view, spec, &self.job.name, service) {
             return Err(ambiguous.described(pass.view));
@@ -126,7 +126,7 @@ impl JobPlanner<'_> {
             .filter(|node| !waiting.contains_key(&node.id))
             .min_by_key(|node| (!node.is_fit_for_balancing(), node.load.replicas));
         let node = node.ok_or_else(|| {
-            waiting.into_values().next().unwrap_or_else(|| format!("no node takes it: {}", request.summary(cluster)))
+            waiting.into_values().next().unwrap_or_else(|| format!("no node is eligible: {}", request.summary(cluster)))
         })?;
         let record = ReplicaDesired {
             id: run.replica.clone(),
@@ -169,10 +169,10 @@ impl JobPlanner<'_> {
         let is_migration = |run: &JobRun| run.trigger == RunTrigger::PreDeploy;
         let mut running = self.job.runs.iter().filter(|other| other.state == RunState::Running);
         if let Some(other) = running.find(|other| is_migration(run) || is_migration(other)) {
-            return Some(format!("the end of {}", other.replica));
+            return Some(format!("{} to exit", other.replica));
         }
         let is_name_taken = view.version::<ReplicaDesired>(run.replica.as_str()).is_some();
-        is_name_taken.then(|| format!("the name {}, which a replica has", run.replica))
+        is_name_taken.then(|| format!("the name {}, which is in use by a replica", run.replica))
     }
 
     /// Returns a container that a run must not overlap with: a migration of its deployment, or another run of its job.

@@ -69,7 +69,8 @@ pub fn remove_unheard(view: &View, term: u64, node: &Node) -> Option<Transaction
     let mut transaction = Transaction::new(Actor::System);
     transaction.check_term(term).check_unchanged::<Node>(key.clone(), view.version::<Node>(&key));
     transaction.check_absent::<NodeSchedulability>(key);
-    let payload = [("hostname", node.hostname.to_string()), ("reason", "it was never heard of".to_owned())];
+    let payload =
+        [("hostname", node.hostname.to_string()), ("reason", "the node never reported after joining".to_owned())];
     transaction.audit("node_remove", payload);
     replace_by_tombstone(&mut transaction, view, node, view.now_ms());
     Some(transaction)

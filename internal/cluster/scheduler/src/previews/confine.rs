@@ -34,7 +34,7 @@ pub fn confine(view: &View, spec: &mut DeploymentSpec, ttl_ms: Option<u64>) -> R
     check_builds(spec)?;
     let mut losses = Vec::new();
     if spec.remove_sandbox_templates() {
-        losses.push("it gets no templates of sandboxes".to_owned());
+        losses.push("sandbox templates are omitted".to_owned());
     }
     replace_secrets(spec, original, &rules)?;
     routes::move_below(view, spec, original, label, &mut losses)?;
@@ -45,12 +45,12 @@ pub fn confine(view: &View, spec: &mut DeploymentSpec, ttl_ms: Option<u64>) -> R
     for (name, service) in &mut spec.services {
         one_replica(service);
         if !std::mem::take(&mut service.ports).is_empty() {
-            losses.push(format!("service {name} gets no published ports"));
+            losses.push(format!("published ports of service {name} are omitted"));
         }
         service.keep_client_address = false;
         if let Some(job) = service.job.as_mut().filter(|job| job.schedule.is_some() && !rules.schedules) {
             job.schedule = None;
-            losses.push(format!("job {name} has no schedule"));
+            losses.push(format!("the schedule of job {name} is disabled"));
         }
         let variables = &mut service.container.environment;
         variables.insert("JACO_PREVIEW".to_owned(), label.to_owned());
@@ -115,7 +115,7 @@ fn own_volumes(spec: &mut DeploymentSpec, rules: &PreviewRules, losses: &mut Vec
         let VolumeSpec { literal_name: _, external, driver_opts, bound_path: _, project, labels } =
             std::mem::take(volume);
         if external || !driver_opts.is_empty() {
-            losses.push(format!("volume {key} is an empty one of its own"));
+            losses.push(format!("volume {key} is replaced with an empty private volume"));
         }
         *volume = VolumeSpec { project, labels, ..VolumeSpec::default() };
     }
@@ -125,7 +125,7 @@ fn own_volumes(spec: &mut DeploymentSpec, rules: &PreviewRules, losses: &mut Vec
                 && shared.contains(source)
             {
                 if !*read_only {
-                    losses.push(format!("volume {source} is read-only"));
+                    losses.push(format!("volume {source} is mounted read-only"));
                 }
                 // Docker would copy the image's files into an empty volume, even for a read-only mount.
                 (*read_only, *nocopy) = (true, true);
@@ -168,8 +168,8 @@ fn replace_binds(
         let mounts = &mut service.container.mounts;
         *mounts = std::mem::take(mounts).into_iter().filter_map(&mut replace).collect();
     }
-    losses.extend(left_out.iter().map(|path| format!("the node's path {path} is not mounted")));
-    losses.extend(volumes.keys().map(|path| format!("an empty volume stands in for the node's path {path}")));
+    losses.extend(left_out.iter().map(|path| format!("host path {path} is not mounted")));
+    losses.extend(volumes.keys().map(|path| format!("host path {path} is replaced with an empty volume")));
     spec.volumes.extend(volumes.into_values().map(|key| (key, VolumeSpec::default())));
     spec.paths_to_make.clear();
     Ok(())
@@ -181,11 +181,11 @@ fn own_networks(spec: &mut DeploymentSpec, rules: &PreviewRules, losses: &mut Ve
         if let Some(named) = network.external.take() {
             network.external = rules.networks.get(&named).cloned();
             if network.external.is_none() {
-                losses.push(format!("network {key} is one of its own"));
+                losses.push(format!("network {key} is replaced with a private network"));
             }
         }
         if network.fixed.take().is_some() {
-            losses.push(format!("network {key} has no fixed addresses"));
+            losses.push(format!("fixed addresses of network {key} are omitted"));
         }
     }
     for container in spec.services.values_mut().map(|service| &mut service.container) {

@@ -19,7 +19,7 @@ pub(super) fn move_below(
     let base = rules_of(original).domain;
     let (wildcards, routes): (Vec<_>, Vec<_>) =
         std::mem::take(&mut spec.routes).into_iter().partition(|route| route.domain.wildcard_base().is_some());
-    losses.extend(wildcards.iter().map(|route| format!("the wildcard route {} is left out", route.domain)));
+    losses.extend(wildcards.iter().map(|route| format!("wildcard route {} is omitted", route.domain)));
     let main = routes.first().map(|route| route.domain.clone());
     // Maps each new domain to the domain in the files.
     let mut written_as: BTreeMap<String, Domain> = BTreeMap::new();
@@ -31,12 +31,15 @@ pub(super) fn move_below(
             Some(base) => format!("{label}--{}.{base}", written.as_str().split('.').next().unwrap_or_default()),
             None if original.routes.iter().any(|own| own.domain == *written) => format!("{label}.{written}"),
             None => {
-                losses.push(format!("the route on {written} is left out, as {} lacks that domain", original.name));
+                losses.push(format!(
+                    "the route on {written} is omitted because {} does not serve that domain",
+                    original.name
+                ));
                 continue;
             }
         };
         if written_as.entry(moved.clone()).or_insert_with(|| written.clone()) != written {
-            losses.push(format!("the route on {written} is left out, as another one has become {moved}"));
+            losses.push(format!("the route on {written} is omitted because another route already maps to {moved}"));
             continue;
         }
         route.domain = Domain::new(&moved)?;
@@ -53,7 +56,7 @@ pub(super) fn move_below(
         redirect.to = within_preview(&redirect.to, &written_as);
     }
     if spec.routes.is_empty() {
-        losses.push("it has no URL; that needs `routes` in jaco.yaml".to_owned());
+        losses.push("no URL is available; add `routes` to jaco.yaml to get one".to_owned());
     }
     Ok(())
 }

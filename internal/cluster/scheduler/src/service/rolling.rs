@@ -275,7 +275,7 @@ impl<'a> ServicePlanner<'a, '_, '_> {
                 self.plan.wake_at(until_ms);
             }
             Decision::Hold => {
-                rollout.reason = "it waits for replicas that are down for other reasons".to_owned();
+                rollout.reason = "it is waiting for replicas that are down for unrelated reasons".to_owned();
                 if rollout.reason != before.reason {
                     self.audit("rollout_invariant_hold", [("down", health.down.to_string())]);
                 }
@@ -292,7 +292,7 @@ impl<'a> ServicePlanner<'a, '_, '_> {
             && rollout.reason.is_empty()
             && let Some(awaited) = self.input.unmet.first().or(self.input.unsettled.first())
         {
-            rollout.reason = format!("it waits for {awaited}");
+            rollout.reason = format!("it is waiting for {awaited}");
         }
         self.plan.rollout = Some(rollout);
         Some(batch)

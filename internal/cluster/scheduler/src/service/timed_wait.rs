@@ -5,7 +5,7 @@
 
 use jaco_types::Rollout;
 
-const DELAY_REASON: &str = "it waits for its `delay`";
+const DELAY_REASON: &str = "it is waiting for its `delay`";
 /// A stored format that other releases compare, so it must not be reworded.
 const ANSWERS_REASON: &str = "it watches the answers of the routes";
 

@@ -9,27 +9,30 @@ use jaco_types::{ErrorCode, NodeMark, UserError, size_text};
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum PartError {
     #[error(
-        "the node is down, or has left the cluster; if it is dead, `jaco backup restore --node {host}` replaces its \
-         data"
+        "the node is down or has left the cluster; if it is permanently lost, restore its data with `jaco backup \
+         restore --node {host}`"
     )]
     NodeLost { host: String },
-    #[error("the connection to the node has ended")]
+    #[error("the connection to the node was closed")]
     ConnectionEnded,
     /// The command stream ended early, or a command arrived out of sequence.
-    #[error("the node that leads this work has given it up")]
+    #[error("the coordinating node aborted the operation")]
     GivenUp,
-    #[error("a restore is running; run `jaco backup prune` after it")]
+    #[error("a restore is running; run `jaco backup prune` after it finishes")]
     RestoreRuns,
-    #[error("its nodes were not free of jobs at the same time; choose a quieter time with `jaco backup configure`")]
+    #[error(
+        "jobs were always running on at least one of the deployment's nodes; schedule a quieter time with `jaco \
+         backup configure`"
+    )]
     NeverFreeOfJobs,
     #[error("{}", NodeMark::why_data_waits(.host))]
     DataWaits { host: String },
-    #[error("{name} has just left the node; try again")]
+    #[error("{name} was just moved off the node; try again")]
     VolumeLeft { name: String },
-    #[error("one restore takes at most {most} volumes of a node; name them one by one")]
+    #[error("a restore can include at most {most} volumes per node; restore them one at a time")]
     TooManyVolumes { most: usize },
     #[error(
-        "the restore needs {} there, and {} are free; make room",
+        "the restore needs {} of disk space, but only {} is available; free up space",
         size_text(*.needed_bytes),
         size_text(*.free_bytes)
     )]
@@ -56,19 +59,19 @@ impl From<PartError> for UserError {
 /// An error that prevented restic or the SFTP server from completing.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ProgramError {
-    #[error("{name} is not installed; install it, such as with `apt-get install {package}`")]
+    #[error("{name} is not installed; install it, for example with `apt-get install {package}`")]
     NotInstalled { name: String, package: String },
-    #[error("{} is not restic {major}.{minor} or newer; put a newer one into /usr/local/bin", .path.display())]
+    #[error("{} is not restic {major}.{minor} or newer; install a newer version in /usr/local/bin", .path.display())]
     ResticTooOld { path: PathBuf, major: u32, minor: u32 },
-    #[error("the helper that runs restic has ended: {0}")]
+    #[error("the restic helper exited: {0}")]
     HelperEnded(String),
-    #[error("the store of the backup: {0}")]
+    #[error("cannot write the cluster state from the backup: {0}")]
     StoreNotWritten(io::Error),
-    #[error("the call names no directory")]
+    #[error("the request does not specify a directory")]
     NoDirectory,
-    #[error("the caller has gone")]
+    #[error("the client disconnected")]
     CallerGone,
-    #[error("the SFTP server for {directory} has failed; see whether its disk works")]
+    #[error("the SFTP server for {directory} failed; check the disk that contains it")]
     SftpServer { directory: String },
 }
 

@@ -5,58 +5,61 @@ use jaco_types::{DeploymentName, ErrorCode, Hostname, ServiceName, UserError};
 /// An error that prevents volumes from being restored. `name` identifies a copy or deployment as commands do.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum RestoreError {
-    #[error("old backups are being deleted; wait for the end of that, or cancel it with `jaco backup pause`")]
+    #[error("a prune is deleting old backups; wait for it to finish, or cancel it with `jaco backup pause`")]
     PruneRuns,
-    #[error("the plan has changed since it was shown, so nothing was restored; run the command again")]
+    #[error("the restore plan changed after it was shown, so nothing was restored; run the command again")]
     PlanChanged,
-    #[error("{host} is back with {name}, so the backup was not used")]
+    #[error("{host} is back up and still has {name}, so the backup was not restored")]
     NodeIsBack { name: String, host: String },
-    #[error("{name} has left {host} meanwhile; run the command again")]
+    #[error("{name} was moved off {host} during the restore; run the command again")]
     CopyLeft { name: String, host: String },
-    #[error("{name} has driver_opts, so its nodes may share it; stop its services, and restore it alone with --node")]
+    #[error(
+        "{name} uses driver_opts and may be shared between nodes; stop its services, then restore only this volume \
+         with --node"
+    )]
     SharedByNodes { name: String },
-    #[error("on {host} the volume of {name} belongs to deployment {maker}, so it stays as it is; {advice}")]
+    #[error("the volume for {name} on {host} belongs to deployment {maker}, so it was left unchanged; {advice}")]
     OfOtherDeployment { name: String, host: String, maker: DeploymentName, advice: String },
     #[error(
-        "backups have {name} of {host} under deployment {other}, so it is left out; restore it with \
-         `jaco backup restore {name}`"
+        "{name} on {host} is skipped because it was backed up under deployment {other}; restore it with `jaco \
+         backup restore {name}`"
     )]
     SavedUnderOther { name: String, host: String, other: DeploymentName },
     #[error(
-        "{deployment} and {rival} both claim the volume {volume} of {host}, and neither that node nor the backup \
-         tells whose it is; take its files out with plain restic, and give them to `jaco volume restore`"
+        "{deployment} and {rival} both claim volume {volume} on {host}, and neither the node nor the backup \
+         identifies its owner; extract its files with restic and pass them to `jaco volume restore`"
     )]
     UnknownMaker { deployment: DeploymentName, rival: DeploymentName, volume: String, host: String },
     #[error(
-        "{host} has not listed its volumes ({reason}), so it is not known whose data {name} has there, and nothing \
-         was restored; run the command again once {host} answers or is down"
+        "cannot determine the owner of {name} because {host} did not list its volumes ({reason}); nothing was \
+         restored; run the command again once {host} responds or is marked down"
     )]
     NodeIsSilent { name: String, host: String, reason: String },
     #[error(
-        "{host} is not down, and misses no volume; wait until `jaco node list` shows it as down, or name a \
-         deployment or a volume to take that back in time"
+        "{host} is not down and has no missing volumes; wait until `jaco node list` shows it as down, or specify a \
+         deployment or volume to restore to an earlier time"
     )]
     NodeIsUp { host: Hostname },
     /// `node` is empty if the operator did not specify one.
     #[error(
-        "the cluster knows no data of {name}{}; see `jaco volume list`. A volume that was removed is restored once \
-         its service has made it anew",
+        "the cluster has no record of data for {name}{}; see `jaco volume list`. A removed volume can be restored \
+         once its service has recreated it",
         on_node(.node)
     )]
     NoData { name: String, node: String },
     #[error(
-        "No replica waits for {name} of {host}, so it is left out. Its backup stays, and is restored once a service \
-         of its deployment needs it."
+        "{name} on {host} is skipped because no replica is waiting for it. Its backup is kept, and can be restored \
+         once a service in its deployment needs it."
     )]
     NotAwaited { name: String, host: String },
-    #[error("no backup has {name}, which is not the cluster's own; {ways_out}")]
+    #[error("{name} is external to the cluster and is not included in backups; {ways_out}")]
     External { name: String, ways_out: String },
-    #[error("{name} has no node to go to: {advice}; then run the command again")]
+    #[error("no node is available for {name}: {advice}; then run the command again")]
     NoNewNode { name: String, advice: String },
     /// `latest` is the time that the operator specified.
-    #[error("there is no whole backup of {name}{}; see `jaco backup list {name}`", up_to(.latest.as_deref()))]
+    #[error("no complete backup of {name} exists{}; see `jaco backup list {name}`", up_to(.latest.as_deref()))]
     NoWholeBackup { name: DeploymentName, latest: Option<String> },
-    #[error("there is no backup of {name}{}; {advice}", up_to(.latest.as_deref()))]
+    #[error("no backup of {name} exists{}; {advice}", up_to(.latest.as_deref()))]
     NoBackup { name: String, latest: Option<String>, advice: String },
 }
 
@@ -88,34 +91,40 @@ fn on_node(node: &str) -> String {
 }
 
 fn up_to(latest: Option<&str>) -> String {
-    latest.map(|time| format!(" up to {time}")).unwrap_or_default()
+    latest.map(|time| format!(" from {time} or earlier")).unwrap_or_default()
 }
 
 /// An error that prevents a restore into a second deployment.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum SecondError {
-    #[error("--as makes a whole deployment; name one, and no volume or --node")]
+    #[error("--as restores an entire deployment; specify a deployment, not a volume or --node")]
     NoDeploymentNamed,
-    #[error("{0} is deleted, so its services are not known; apply it first")]
+    #[error("{0} was deleted, so its services are unknown; apply it first")]
     FirstDeleted(DeploymentName),
-    #[error("there is a deployment {0} already; choose another name")]
+    #[error("deployment {0} already exists; choose another name")]
     NameTaken(DeploymentName),
-    #[error("{0} was applied meanwhile; choose another name")]
+    #[error("deployment {0} was created in the meantime; choose another name")]
     NameTakenMeanwhile(DeploymentName),
-    #[error("an earlier {name} has left {volume}; choose another name, or run `jaco volume remove {volume}`")]
+    #[error(
+        "volume {volume} remains from an earlier deployment named {name}; choose another name, or run `jaco volume \
+         remove {volume}`"
+    )]
     EarlierData { name: DeploymentName, volume: String },
     #[error(
-        "service {0} is privileged, or has devices, the network or the memory of its host, which a second one would \
-         share"
+        "service {0} is privileged or uses host devices, the host network or host IPC, which a second deployment \
+         would share"
     )]
     SharesHost(ServiceName),
-    #[error("several replicas have a copy of {volume} each, and one node cannot take them all")]
+    #[error("several replicas have their own copy of {volume}, and one node cannot hold them all")]
     CopiesOnOneNode { volume: String },
-    #[error("no node may run the services of {volume} now; see `jaco node list`, and their placement")]
+    #[error(
+        "no node can currently run the services that use {volume}; check `jaco node list` and their placement \
+         constraints"
+    )]
     NoNode { volume: String },
-    #[error("{host} has no diverged, older or unused copy of a volume that {name} mounts; see `jaco volume list`")]
+    #[error("{host} has no diverged, outdated or unused copy of a volume that {name} mounts; see `jaco volume list`")]
     NoCopy { name: DeploymentName, host: jaco_types::Hostname },
-    #[error("a node runs a version that cannot open a copy; upgrade every node first")]
+    #[error("a node runs a version that does not support opening a volume copy; upgrade all nodes first")]
     OlderNodes,
 }
 

@@ -6,28 +6,31 @@ use jaco_types::{ErrorCode, Hostname, LONGEST_FREEZE, ScheduleError, UserError};
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum AddressError {
     #[error(
-        "a repository is /DIRECTORY, s3:https://HOST/BUCKET[/PREFIX], sftp:USER@HOST:PATH or \
+        "invalid repository address; use /DIRECTORY, s3:https://HOST/BUCKET[/PREFIX], sftp:USER@HOST:PATH or \
          sftp://USER@HOST:PORT//PATH"
     )]
     Form,
-    #[error("the address must have no login; put that into the file of --login-file")]
+    #[error("the repository address must not contain credentials; pass them with --login-file")]
     HasLogin,
-    #[error("the name of a bucket has at least three characters")]
+    #[error("the bucket name must be at least three characters long")]
     ShortBucket,
-    #[error("the files of the login have {bytes} bytes, and the limit is {limit}")]
+    #[error("the credential files total {bytes} bytes, which exceeds the limit of {limit}")]
     LoginTooLarge { bytes: usize, limit: usize },
-    #[error("--login-file and --repository-ca-file are for a repository on S3")]
+    #[error("--login-file and --repository-ca-file apply only to an S3 repository")]
     OnlyForS3,
-    #[error("--ssh-key-file and --known-hosts-file are for a repository over SFTP")]
+    #[error("--ssh-key-file and --known-hosts-file apply only to an SFTP repository")]
     OnlyForSftp,
     #[error(
-        "S3 needs --login-file with the lines {}=… and {}=…; it may also have {}, and nothing else",
+        "S3 requires --login-file with the lines {}=… and {}=…; the only other variables allowed are {}",
         .needed[0],
         .needed[1],
         .optional.join(" and ")
     )]
     S3Login { needed: [&'static str; 2], optional: [&'static str; 2] },
-    #[error("SFTP needs --ssh-key-file with a private key, and --known-hosts-file with what `ssh-keyscan HOST` prints")]
+    #[error(
+        "SFTP requires --ssh-key-file with a private key, and --known-hosts-file with the output of `ssh-keyscan \
+         HOST`"
+    )]
     SftpLogin,
 }
 
@@ -50,18 +53,18 @@ impl From<AddressError> for UserError {
 /// An error in `jaco backup init`, or an invalid recovery key.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum InitError {
-    #[error("a node runs a version that knows no repository: upgrade every node first")]
+    #[error("a node runs a version that does not support backup repositories; upgrade all nodes first")]
     OlderNode,
     /// Contains the parse error.
     #[error("{0}")]
     MalformedKey(String),
-    #[error("this is not the recovery key of the cluster; give the one that `jaco cluster init` printed")]
+    #[error("this is not the cluster's recovery key; use the key that `jaco cluster init` printed")]
     OtherKey,
-    #[error("a directory is on one node; name it with --node")]
+    #[error("a directory repository is local to one node; specify the node with --node")]
     NodeNeeded,
-    #[error("--node is for a repository in a directory; every node reaches S3 and SFTP by itself")]
+    #[error("--node applies only to a directory repository; every node connects to S3 and SFTP directly")]
     NodeNotNeeded,
-    #[error("a backup is running; change the repository when `jaco backup status` shows its end")]
+    #[error("a backup is running; change the repository once `jaco backup status` shows that it has finished")]
     BackupRunning,
 }
 
@@ -82,18 +85,18 @@ impl From<InitError> for UserError {
 /// An error that prevents a node from accessing the repository. The credential variants contain their cause.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum AccessError {
-    #[error("the cluster has no repository for backups; `jaco backup init` gives it one")]
+    #[error("the cluster has no backup repository; set one up with `jaco backup init`")]
     NoRepository,
     #[error(
-        "{host}, the node of the repository, is down or has left the cluster; start it, or attach its disk to \
-         another node and name that with `jaco backup init`"
+        "the repository node {host} is down or has left the cluster; start it, or attach its disk to another node \
+         and specify that node with `jaco backup init`"
     )]
     NodeLost { host: Hostname },
-    #[error("the login cannot be stored")]
+    #[error("cannot store the repository credentials")]
     LoginNotStored(String),
-    #[error("the login cannot be sealed")]
+    #[error("cannot encrypt the repository credentials")]
     LoginNotSealed(String),
-    #[error("the repository's login cannot be opened")]
+    #[error("cannot decrypt the repository credentials")]
     LoginNotOpened(String),
 }
 
@@ -113,17 +116,20 @@ impl From<AccessError> for UserError {
 /// An invalid schedule change, or an unknown name in a request.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum SettingsError {
-    #[error("there is no deployment {0:?}; `jaco ls` shows those there are")]
+    #[error("deployment {0:?} not found; run `jaco ls` to list deployments")]
     NoDeployment(String),
-    #[error("there is no volume {0:?}; name it as `jaco volume list` does, such as shop/uploads")]
+    #[error("volume {0:?} not found; use the name that `jaco volume list` shows, such as shop/uploads")]
     NoVolume(String),
-    #[error("at most {limit} volumes may be left out, and as many deployments have settings of their own")]
+    #[error(
+        "at most {limit} volumes can be excluded, and the same limit applies to deployments with their own backup \
+         settings"
+    )]
     TooManyEntries { limit: usize },
-    #[error("the limit of a freeze must be above 0, and at most {}s", LONGEST_FREEZE.as_secs())]
+    #[error("the freeze limit must be greater than 0 and at most {}s", LONGEST_FREEZE.as_secs())]
     FreezeLimit,
     #[error("{}", for_backups(.0))]
     Schedule(ScheduleError),
-    #[error("the schedule {cron:?} has times that are less than 15 minutes apart")]
+    #[error("schedule {cron:?} has runs that are less than 15 minutes apart")]
     TooOften { cron: String },
 }
 
@@ -143,5 +149,5 @@ impl From<SettingsError> for UserError {
 
 /// Rewords a [`ScheduleError`], whose messages refer to jobs.
 fn for_backups(error: &ScheduleError) -> String {
-    error.to_string().replace("a job runs once a minute at most", "backups are 15 minutes apart at least")
+    error.to_string().replace("a job runs once a minute at most", "backups must be at least 15 minutes apart")
 }

@@ -11,14 +11,15 @@ use jaco_types::{UserError, size_text};
 #[derive(Debug, thiserror::Error)]
 enum StagingError {
     #[error(
-        "the last changes were not copied within the freeze of {}, so the copy was given up. With `jaco backup configure`, \
-         raise --freeze-limit, choose a quieter time, or --leave-out the volume and dump into another with \
-         `pre_backup`",
+        "the last changes were not copied within the freeze limit of {}, so the copy was abandoned. Use `jaco \
+         backup configure` to raise --freeze-limit, to schedule a quieter time, or to --leave-out the volume and \
+         dump it into another volume with `pre_backup`",
         humantime::format_duration(*.limit)
     )]
     Late { limit: Duration },
     #[error(
-        "a backup needs {} there for a copy, and {} are free; make room, or use `jaco backup configure --leave-out`",
+        "the backup needs {} of disk space for a staging copy, but only {} is available; free up space, or use \
+         `jaco backup configure --leave-out`",
         size_text(*.needed_bytes),
         size_text(*.free_bytes)
     )]

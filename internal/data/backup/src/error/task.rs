@@ -8,19 +8,21 @@ use jaco_types::{DeploymentName, ErrorCode, UserError};
 /// An error that prevented a task from starting or finishing.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum TaskError {
-    #[error("the cluster is choosing a leader; try again")]
+    #[error("the cluster is electing a leader; try again")]
     NoLeader,
-    #[error("it was cut off, as the leader has changed or its daemon has ended")]
+    #[error("interrupted because the leader changed or its daemon exited")]
     CutOff,
-    #[error("the leader does not know this task")]
+    #[error("the leader does not support this task")]
     Unknown,
-    #[error("a backup, a drill or a prune is running; try again when `jaco backup status` shows its end")]
+    #[error(
+        "a backup, restore test or prune is running; try again once `jaco backup status` shows that it has finished"
+    )]
     AnotherRuns,
     #[error("backups are paused; if no other cluster writes to the repository, run `jaco backup resume`")]
     Paused,
-    #[error("it was cancelled")]
+    #[error("the task was canceled")]
     Cancelled,
-    #[error("it was cancelled by `jaco backup pause`")]
+    #[error("the task was canceled by `jaco backup pause`")]
     CancelledByPause,
     #[error("{}: {cause}", .folder.display())]
     WorkFolder { folder: PathBuf, cause: io::Error },
@@ -44,27 +46,27 @@ impl From<TaskError> for UserError {
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum BackupError {
     /// Contains the item that was omitted from the cluster files, and the reason.
-    #[error("it lacks {0}")]
+    #[error("the backup is missing {0}")]
     StoreLacks(String),
-    #[error("on {host}: {name} is gone; `jaco backup restore --missing` brings it back")]
+    #[error("on {host}: {name} is missing; restore it with `jaco backup restore --missing`")]
     VolumeGone { name: String, host: String },
-    #[error("the repository has no backup yet; `jaco backup now` makes one")]
+    #[error("the repository contains no backups yet; create one with `jaco backup now`")]
     NoneYet,
-    #[error("the repository {repository} has no backup of the cluster with this recovery key")]
+    #[error("repository {repository} contains no backup of the cluster that has this recovery key")]
     NoneOfCluster { repository: String },
-    #[error("the oldest backup is of {oldest}; choose a later time")]
+    #[error("the oldest backup is from {oldest}; choose a later time")]
     AllLater { oldest: String },
-    #[error("the newest backup of {name}, of {time}, lacks a volume; `jaco backup status` says why")]
+    #[error("the newest backup of {name}, from {time}, is missing a volume; see `jaco backup status` for the reason")]
     LacksVolume { name: DeploymentName, time: String },
-    #[error("the newest backup lacks an image; `jaco backup status` says why")]
+    #[error("the newest backup is missing an image; see `jaco backup status` for the reason")]
     LacksImage,
-    #[error("the repository does not list the backup that it has just taken")]
+    #[error("the repository does not list the backup that was just uploaded")]
     NotListed,
-    #[error("the list of restic's snapshots cannot be read: {0}")]
+    #[error("cannot parse restic's snapshot list: {0}")]
     UnreadableList(serde_json::Error),
     #[error(
-        "restic could not list every snapshot ({cause}), and no backup is deleted until it can. Try again; if \
-         `restic check` reports a damaged file in snapshots/, move that out of the repository"
+        "restic could not list all snapshots ({cause}); no backups are deleted until it can. Try again; if `restic \
+         check` reports a damaged file in snapshots/, move that file out of the repository"
     )]
     IncompleteList { cause: String },
 }

@@ -35,7 +35,7 @@ pub(crate) fn encode(kind: Kind, content: &[u8]) -> Vec<u8> {
 fn decode_kind(kind: u8) -> io::Result<Kind> {
     use Kind::{Ended, Errors, Order, Output, Traffic, Tunnel, TunnelEnd};
     let kinds = [Order, Tunnel, TunnelEnd, Output, Errors, Traffic, Ended];
-    kinds.into_iter().find(|known| *known as u8 == kind).ok_or_else(|| io::Error::other("a frame cannot be read"))
+    kinds.into_iter().find(|known| *known as u8 == kind).ok_or_else(|| io::Error::other("invalid frame"))
 }
 
 pub(crate) fn read(input: &mut impl Read) -> io::Result<(Kind, Vec<u8>)> {

@@ -60,14 +60,14 @@ async fn fetch_and_replace(
         for target in targets.iter_mut() {
             let replaces_content = target.scratch.is_some();
             if replaces_content && !order.discards_content {
-                report("keeping its content aside, with its services stopped");
+                report("saving the current content while services are stopped");
                 target.open.volume.keep_aside().await?;
             }
         }
         Ok(hold)
     };
     let _hold = output.while_wanted(fetch_and_hold).await?;
-    report("putting it in place, with its services stopped");
+    report("replacing the content while services are stopped");
     replace(targets, orders).await
 }
 

@@ -36,14 +36,13 @@ pub(crate) fn is_damage(error: &UserError) -> bool {
 
 pub(crate) fn missing(repository: &str) -> UserError {
     let text =
-        format!("there is no repository at {repository}; see whether the address is right, and its disk is mounted");
+        format!("no repository found at {repository}; check that the address is correct and the disk is mounted");
     error(ErrorCode::RepositoryUnavailable, "missing", text)
 }
 
 pub(super) fn slow(repository: &str, seconds: u64, messages: &str) -> UserError {
     let said = if messages.trim().is_empty() { String::new() } else { format!(" ({})", quote(messages)) };
-    let text =
-        format!("the repository {repository} has made no progress for {seconds} s{said}; see whether its server works");
+    let text = format!("repository {repository} made no progress for {seconds} s{said}; check its server");
     error(ErrorCode::RepositoryUnavailable, "slow", text)
 }
 
@@ -86,46 +85,50 @@ pub(super) fn explain(repository: &str, command: &Command, messages: &str) -> Us
     let said = quote(messages);
     if lower.contains("wrong password or no key found") {
         let text = format!(
-            "the key does not open the repository {repository}; it belongs to another cluster or program, or its keys were changed"
+            "the key cannot decrypt repository {repository}; the repository belongs to another cluster or \
+             application, or its keys were changed"
         );
         error(ErrorCode::ValidationFailed, "wrong_key", text)
     } else if lower.contains("repository is already locked") {
         let text = format!(
-            "the repository {repository} is locked ({said}); try again when that has ended. The lock of a dead process ends after 30 minutes"
+            "repository {repository} is locked ({said}); try again once the lock is released. The lock of a dead \
+             process expires after 30 minutes"
         );
         error(ErrorCode::Conflict, "locked", text)
     } else if lower.lines().any(is_full) {
         let text = match command {
-            Command::Fetch(..) | Command::Unpack(..) => "the disk has no room for the restore; make room".to_owned(),
+            Command::Fetch(..) | Command::Unpack(..) => {
+                "not enough disk space for the restore; free up space".to_owned()
+            }
             Command::Lock | Command::Forget(_) | Command::Prune => format!(
-                "the repository {repository} is full; free or add a little room there, as even a prune needs some. \
-                 Then keep fewer backups: `jaco backup configure` and `jaco backup prune`"
+                "repository {repository} is full; free up or add some space, because even a prune needs a little. \
+                 Then keep fewer backups with `jaco backup configure` and `jaco backup prune`"
             ),
             _ => format!(
-                "the repository {repository} is full; make room, and then keep fewer backups: `jaco backup configure` and `jaco backup prune`"
+                "repository {repository} is full; free up space, then keep fewer backups with `jaco backup \
+                 configure` and `jaco backup prune`"
             ),
         };
         error(ErrorCode::DiskFull, "full", text)
     } else if lower.lines().any(|line| is_of_config(line, &REFUSED)) {
-        let text = format!("the server of {repository} refuses the login ({said}); correct the file of --login-file");
+        let text = format!(
+            "the server of {repository} rejected the credentials ({said}); correct the file passed to --login-file"
+        );
         error(ErrorCode::RepositoryUnavailable, "refused", text)
     } else if lower.lines().any(|line| is_of_config(line, &ABSENT)) {
         missing(repository)
     } else if lower.contains("source file could not be read") {
-        error(
-            ErrorCode::CopyFailed,
-            "unread",
-            format!("restic could not read a file ({said}); see whether the node's disk works"),
-        )
+        error(ErrorCode::CopyFailed, "unread", format!("restic could not read a file ({said}); check the node's disk"))
     } else if lower.lines().any(tells_of_damage) {
         let text = format!(
-            "the repository {repository} is damaged ({said}); other backups in it may be whole. Delete the files that \
-             `restic check --read-data` names, run `restic rebuild-index`, make a new backup, and `restic forget` the \
-             snapshots that stay damaged. Or begin another repository with `jaco backup init`"
+            "repository {repository} is damaged ({said}); other backups in it may be intact. Delete the files that \
+             `restic check --read-data` reports, run `restic rebuild-index`, create a new backup, and `restic \
+             forget` the snapshots that are still damaged. Alternatively, create another repository with `jaco \
+             backup init`"
         );
         error(ErrorCode::BackupIncompatible, "damaged", text)
     } else {
-        error(ErrorCode::RepositoryUnavailable, "other", format!("restic has failed on {repository}: {said}"))
+        error(ErrorCode::RepositoryUnavailable, "other", format!("restic failed on {repository}: {said}"))
     }
 }
 
@@ -140,7 +143,7 @@ pub(super) fn quote(messages: &str) -> String {
     let fatal = lines.iter().skip(1).find(|line| line.starts_with("Fatal:"));
     let quoted = lines.first().into_iter().chain(fatal).map(|line| line.trim_start_matches("Fatal: "));
     let quoted = Vec::from_iter(quoted.map(|line| format!("{line:.QUOTED_CHARACTERS$}"))).join("; ");
-    if quoted.is_empty() { "it was killed, or ran out of memory".to_owned() } else { quoted }
+    if quoted.is_empty() { "the process was killed or ran out of memory".to_owned() } else { quoted }
 }
 
 #[cfg(test)]

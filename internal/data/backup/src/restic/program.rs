@@ -81,7 +81,7 @@ impl Restic for Program {
             let printed = tokio::select! {
                 biased;
                 printed = run.follow(Some(requests)) => printed?,
-                ended = &mut answering => return Err(ended.err().unwrap_or_else(|| cut_off("the SFTP server has ended"))),
+                ended = &mut answering => return Err(ended.err().unwrap_or_else(|| cut_off("the SFTP server exited"))),
             };
             // The other node's disk may hang during its final sync.
             let slow = |_| failure::slow(&access.name(), STALL_LIMIT.as_secs(), "");
@@ -91,7 +91,7 @@ impl Restic for Program {
 }
 
 fn of_directory_node(node: &Node, error: UserError) -> UserError {
-    let message = format!("on {}, the node of the repository: {}", node.hostname, error.message);
+    let message = format!("on repository node {}: {}", node.hostname, error.message);
     let code = if error.code == ErrorCode::Unreachable { ErrorCode::RepositoryUnavailable } else { error.code };
     UserError { code, message, ..error }
 }
@@ -99,7 +99,7 @@ fn of_directory_node(node: &Node, error: UserError) -> UserError {
 /// Forwards SFTP responses to the helper until the other node has synced everything to disk.
 async fn pass_answers(mut answers: Answers<RepositoryBytes>, input: &mut ToHelper) -> Result<(), UserError> {
     loop {
-        let answer = answers.try_next().await?.ok_or_else(|| cut_off("the connection has ended"))?;
+        let answer = answers.try_next().await?.ok_or_else(|| cut_off("the connection was closed"))?;
         if answer.is_end {
             return Ok(());
         }

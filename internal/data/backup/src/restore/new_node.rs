@@ -73,7 +73,7 @@ impl Facts<'_> {
         };
         if spec.volumes.keys().any(|key| spec.is_volume_of(key, &copy.volume) && !spec.holds_its_data(key)) {
             return Ok(Err(format!(
-                "it has driver_opts, so mount it anew with `jaco volume start-empty {}`",
+                "it uses driver_opts, so remount it with `jaco volume start-empty {}`",
                 copy.name()
             )));
         }
@@ -107,8 +107,8 @@ impl Facts<'_> {
         {
             let host = copies::host_of(view, copy.node);
             return Ok(Err(format!(
-                "more hosts had such data than there are nodes for it. Choose one with `jaco backup restore --node {host} --to NODE`, \
-                 or let more nodes join"
+                "more hosts had this data than there are nodes available for it. Choose one with `jaco backup \
+                 restore --node {host} --to NODE`, or add more nodes"
             )));
         }
         Ok(self.least_burdened(plan, copy, nodes)?.ok_or_else(|| {
@@ -116,17 +116,17 @@ impl Facts<'_> {
             let frees_node = |node: &NodeId| homes.with_older_copy.contains(node) && is_possible(node);
             let in_the_way = Vec::from_iter(self.nodes_with_older(copy).into_iter().filter(frees_node));
             if let Some(note) = copies::diverged_note(view, copy, &in_the_way) {
-                return format!("let a node join. {note}");
+                return format!("add a node. {note}");
             }
             let hosts = Vec::from_iter(in_the_way.into_iter().map(|node| copies::host_of(view, node)));
             if let Some(advice) = advice_on_older(copy, &hosts) {
                 return advice;
             }
             if homes.pinned_to.is_empty() {
-                return "let a node join that may run its services, and has no other replica's copy".to_owned();
+                return "add a node that can run its services and has no other replica's copy".to_owned();
             }
             let hosts = Vec::from_iter(homes.pinned_to.iter().cloned()).join(", ");
-            format!("its `hosts` are {hosts}. Let a node join under such a name, or apply other `hosts`")
+            format!("its `hosts` are {hosts}. Add a node with one of these names, or apply different `hosts`")
         }))
     }
 
@@ -178,9 +178,9 @@ fn advice_on_older(lost: &VolumeCopy, hosts: &[String]) -> Option<String> {
     let oldest = hosts.last()?;
     let name = lost.name();
     Some(format!(
-        "an older copy is in the way on {}. To restore, let a node join, or delete a copy with \
-         `jaco volume remove {name} --node {oldest}`. Only if the volume has left {newest} after the backup is that \
-         copy newer; `jaco volume use {name} --node {newest}` then takes it",
+        "an outdated copy on {} blocks the restore. Add a node, or delete a copy with `jaco volume remove {name} \
+         --node {oldest}`. If the volume was moved off {newest} after the backup, that copy is newer than the \
+         backup; use it with `jaco volume use {name} --node {newest}`",
         hosts.join(", ")
     ))
 }

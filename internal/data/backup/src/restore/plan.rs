@@ -56,7 +56,7 @@ impl<'a> Facts<'a> {
                         self.add_step(&mut plan, copy, &found)?;
                     }
                     None if is_deployment && !self.is_missing(copy) => {
-                        plan.notes.push(format!("{} is not in that backup, and stays as it is.", copy.name()));
+                        plan.notes.push(format!("{} is not in that backup and is left unchanged.", copy.name()));
                     }
                     None => plan.unmet.push(self.no_backup_of(copy)),
                 }
@@ -65,15 +65,16 @@ impl<'a> Facts<'a> {
             self.check_shares(name, &own)?;
             if own.windows(2).any(|pair| pair[0].saved.saved_at_ms != pair[1].saved.saved_at_ms) {
                 plan.notes.push(format!(
-                    "The volumes of {name} are of different times. `jaco backup restore {name}` takes them all \
-                     to one moment."
+                    "The volumes of {name} are from different times. To restore them all to the same point in time, \
+                     run `jaco backup restore {name}`."
                 ));
             }
             plan.notes.extend(revisions.first().and_then(|revision| self.other_revision(name, *revision)));
         }
         if plan.steps.iter().any(|step| step.copy.node != step.node && self.is_member(step.copy.node)) {
             plan.notes.push(
-                "If the lost node comes back, its copy is kept with the later writes, and no service starts on it."
+                "If the lost node comes back, its copy is kept along with any later writes, but no service starts \
+                 on it."
                     .to_owned(),
             );
         }
@@ -133,8 +134,8 @@ impl<'a> Facts<'a> {
             Ownership::Ours => return Ok(None),
             Ownership::Anothers { maker } => {
                 let advice = match claimant.spec {
-                    Some(_) => format!("rename the volume of {}", claimant.name),
-                    None => format!("`jaco backup restore {maker}/{}` restores it for {maker}", copy.source),
+                    Some(_) => format!("rename the volume in {}", claimant.name),
+                    None => format!("to restore it for {maker}, run `jaco backup restore {maker}/{}`", copy.source),
                 };
                 RestoreError::OfOtherDeployment { name, host, maker, advice }
             }
@@ -176,8 +177,8 @@ impl<'a> Facts<'a> {
             let other = holder(view, copy);
             let name = copy.name();
             plan.notes.push(format!(
-                "{name} is left out: {other} uses it too, and backups have it under {other}. \
-                 `jaco backup restore {name}` restores it."
+                "{name} is skipped because {other} also uses it and it is backed up under {other}. To restore it, \
+                 run `jaco backup restore {name}`."
             ));
         }
         Ok(())
@@ -330,7 +331,8 @@ impl<'a> Facts<'a> {
         if let Some(partial) = backups.first().filter(|newest| !newest.is_whole) {
             let time = time_text(partial.taken_at_ms());
             plan.notes.push(format!(
-                "The backup of {time} is newer, but lacks a volume. Name single volumes to take those that it has."
+                "The backup from {time} is newer, but is missing a volume. To restore the volumes that it contains, \
+                 specify them individually."
             ));
         }
         backups
@@ -356,7 +358,10 @@ impl<'a> Facts<'a> {
             Some(Vec::from_iter(services.map(|(name, service)| (name, service.container_hash()))))
         };
         (hashes(revision) != hashes(active)).then(|| {
-            format!("The data of {name} is from revision {revision}. Revision {active} stays active, and runs on it.")
+            format!(
+                "The data of {name} is from revision {revision}. Revision {active} stays active and will run on \
+                 this data."
+            )
         })
     }
 
@@ -369,8 +374,8 @@ impl<'a> Facts<'a> {
         let name = copy.name();
         let host = &found.saved.host;
         Some(format!(
-            "The backup of {name} is under {other}, and has no label. If {other} had a volume of that name on \
-             {host} then, this is its data."
+            "The backup of {name} is stored under {other} and has no label. If {other} had its own volume of that \
+             name on {host} at the time, the backup contains that volume's data."
         ))
     }
 
@@ -402,8 +407,9 @@ impl<'a> Facts<'a> {
                     let host = copies::host_of(self.view, *newest);
                     let name = copy.name();
                     plan.notes.push(format!(
-                        "{host} has an older copy of {name}. Only if the volume has left {host} after this backup is \
-                         that copy newer; `jaco volume use {name} --node {host}` then takes it in place of a restore."
+                        "{host} has an outdated copy of {name}. If the volume was moved off {host} after this \
+                         backup, that copy is newer than the backup; to use it instead, run `jaco volume use {name} \
+                         --node {host}`."
                     ));
                 }
                 plan.notes.extend(self.doubt(copy, found));
@@ -417,7 +423,7 @@ impl<'a> Facts<'a> {
                 });
             }
             Err(_) if self.is_one_host_too_many(plan, copy) => plan.notes.push(format!(
-                "{} of {} waits for another node. Once that has joined, run `jaco backup restore --missing`.",
+                "{} from {} is waiting for another node. Once a node has joined, run `jaco backup restore --missing`.",
                 copy.name(),
                 copies::host_of(self.view, copy.node)
             )),

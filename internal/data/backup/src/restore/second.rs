@@ -108,12 +108,12 @@ impl Second {
             .map_or("is not in that backup".to_owned(), |node| format!("has no such copy on {}", node.hostname));
         for key in spec.volumes.keys() {
             if !plan.steps.iter().any(|step| spec.is_volume_of(key, &step.copy.volume)) {
-                plan.notes.push(format!("{name}/{} {lack}, and starts empty.", spec.volume_source(key)));
+                plan.notes.push(format!("{name}/{} {lack} and will start empty.", spec.volume_source(key)));
             }
         }
         plan.notes.push(format!(
-            "{name} gets the services of revision {} of {first}, without routes, ports, jobs, outside networks \
-             and written paths of hosts. They have the same secrets, and reach the internet.",
+            "{name} will run the services of revision {} of {first}, without routes, ports, jobs, external networks \
+             or writable host paths. The services have the same secrets and can reach the internet.",
             revision.revision
         ));
         let jaco_yaml = format!("deployment: {name}\n");
@@ -182,7 +182,7 @@ fn foreign_data(
     match facts.ownership_of_saved(&claimant, snapshot, saved, &records) {
         Ownership::Ours => Ok(None),
         Ownership::Anothers { maker } => {
-            Ok(Some(format!("On {host} the volume {volume} belongs to deployment {maker}, so its backup is left out.")))
+            Ok(Some(format!("Volume {volume} on {host} belongs to deployment {maker}, so its backup is skipped.")))
         }
         Ownership::Unknown { rival } => {
             facts.check_has_answered(&format!("{}/{}", first.name, saved.source), host)?;

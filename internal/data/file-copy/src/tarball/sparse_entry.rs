@@ -24,7 +24,7 @@ pub(super) fn write_map(header: &mut Header, extents: &[Range<u64>], size: u64) 
         }
         rest.peek().is_some()
     };
-    let gnu = header.as_gnu_mut().ok_or_else(|| invalid("a sparse entry needs a GNU header"))?;
+    let gnu = header.as_gnu_mut().ok_or_else(|| invalid("a sparse entry requires a GNU header"))?;
     let mut has_more = fill(&mut gnu.sparse);
     gnu.set_real_size(size);
     gnu.set_is_extended(has_more);

@@ -72,7 +72,7 @@ impl TryFrom<StoredToken> for Token {
         let (role, deployments) = match (role, limit) {
             (Some(role), None) => (role, DeploymentLimit::NONE),
             (None, Some(Limit { role, deployments })) if deployments.is_limited() => (role, deployments),
-            _ => return Err("a token has either a role or a limit with deployments"),
+            _ => return Err("a token must have either a role or a limit with deployments"),
         };
         Ok(Token {
             identity,

@@ -90,7 +90,7 @@ impl Forwarder {
 
 /// Returns the error for a proposal that was still queued when the stream ended.
 fn not_sent() -> TransportError {
-    TransportError::Unreachable { reason: "the stream to it has ended".to_owned() }
+    TransportError::Unreachable { reason: "the stream to the node was closed".to_owned() }
 }
 
 /// Opens and serves the streams until the store stops. Proposals that are still waiting at that point have an unknown
