@@ -48,7 +48,7 @@ pub(crate) async fn commit(store: &dyn Store, decision: &Decision, identity: &st
 
 /// Either finds the move's transaction in the cluster state, or ensures that it can never be applied.
 async fn settle(store: &dyn Store, planned: &VolumeMove, identity: &str) -> Result<(), UserError> {
-    tracing::warn!(volumes = ?planned.volumes, "the services stay stopped until a leader tells whether their move was committed");
+    tracing::warn!(volumes = ?planned.volumes, "services stay stopped until a leader confirms whether their volume move was committed");
     loop {
         let mut is_committed = false;
         let call_off = |view: &View| {

@@ -10,17 +10,17 @@ pub fn cut_off(text: impl Into<String>) -> UserError {
 /// A stream or call that ended prematurely.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum CutOff {
-    #[error("the caller has gone")]
+    #[error("the client disconnected")]
     CallerGone,
     #[error("the client stopped sending data, so nothing was changed")]
     ClientSendsNothing,
-    #[error("the client stopped taking data, so the backup is incomplete")]
+    #[error("the client stopped reading data, so the backup is incomplete")]
     ClientTakesNothing,
     /// The source node's messages ended in the middle of a move step, or are out of order.
-    #[error("the data was cut off, so nothing was changed")]
+    #[error("the transfer was interrupted, so nothing was changed")]
     Incomplete,
     /// The destination node did not confirm a move step.
-    #[error("it has ended the call")]
+    #[error("it closed the connection")]
     Unconfirmed,
 }
 
@@ -33,12 +33,12 @@ impl From<CutOff> for UserError {
 /// An error on the source node of a move.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum MoveError {
-    #[error("the deployment has changed meanwhile, so nothing was moved; try again")]
+    #[error("the deployment changed during the move, so nothing was moved; try again")]
     PlanChanged,
     /// The commit received no response, and another transaction ensured that it can never take effect.
-    #[error("the cluster lost its leader while the move was committed, so nothing was moved; try again")]
+    #[error("the cluster lost its leader while committing the move, so nothing was moved; try again")]
     CalledOff,
-    #[error("nothing was moved, because of the new node: {}", .0.message)]
+    #[error("nothing was moved because of an error on the destination node: {}", .0.message)]
     NewNode(UserError),
 }
 
@@ -58,10 +58,10 @@ impl From<MoveError> for UserError {
 pub(crate) enum ReceiveError {
     #[error("no service mounts {volume}")]
     NotMounted { volume: String },
-    #[error("it has a valid copy of {volume} already")]
+    #[error("it already has a valid copy of {volume}")]
     HasValidCopy { volume: String },
     #[error(
-        "it has {} MiB free for volumes, and the move needs {} MiB; make room, or choose another node",
+        "it has {} MiB free for volumes, but the move needs {} MiB; free up space, or choose another node",
         .free_bytes >> 20,
         .needed_bytes.div_ceil(1 << 20)
     )]
@@ -88,26 +88,29 @@ impl From<ReceiveError> for UserError {
 pub(crate) enum TargetError {
     /// The volume is named after its node, and this node's volume already holds data.
     #[error(
-        "on that node the volume is {name}, which has other data; name another node, or run \
-         `jaco volume remove {name}`"
+        "on that node the volume is named {name} and already holds other data; choose another node, or run `jaco \
+         volume remove {name}`"
     )]
     NamesakeHasData { name: String },
     #[error(
-        "{host} has a diverged copy of {name}, with {writes}; name another node. {}",
+        "{host} has a diverged copy of {name} with {writes}; choose another node. {}",
         Divergence::advice(name, host)
     )]
     Diverged { name: String, host: String, writes: Divergence },
-    #[error("{volume} was moved or removed while the restore waited, so nothing was restored; see `jaco volume list`")]
+    #[error(
+        "{volume} was moved or removed while the restore was waiting, so nothing was restored; see `jaco volume \
+         list`"
+    )]
     MovedMeanwhile { volume: String },
-    #[error("another restore of {volume} is under way; wait for it, and check its result before you replace that")]
+    #[error("another restore of {volume} is in progress; wait for it, and check its result before you overwrite it")]
     BeingRestored { volume: String },
-    #[error("{name} cannot be restored: {ways_out}")]
+    #[error("cannot restore {name}: {ways_out}")]
     UnknownPath { name: String, ways_out: String },
     #[error("{name} is on {host}; restore it there, or remove that copy first")]
     OnOtherNode { name: String, host: String },
     #[error(
-        "{first} and {second} have each lost a volume {volume}, and that node cannot tell for which of them to \
-         make it; rename the volume of one, and restore the other"
+        "{first} and {second} both lost a volume named {volume}, and the node cannot determine which of them to \
+         create it for; rename the volume in one deployment, and restore the other"
     )]
     LostByTwo { volume: String, first: DeploymentName, second: DeploymentName },
 }
@@ -120,7 +123,7 @@ impl From<TargetError> for UserError {
 
 /// The volume that a command targets was created by a different deployment.
 #[derive(Debug, thiserror::Error)]
-#[error("on that node the volume {volume} belongs to deployment {owner}, so it stays as it is; {advice}")]
+#[error("volume {volume} on that node belongs to deployment {owner}, so it was left unchanged; {advice}")]
 pub(crate) struct OfOtherDeployment {
     pub(crate) volume: String,
     pub(crate) owner: String,
@@ -136,13 +139,16 @@ impl From<OfOtherDeployment> for UserError {
 /// An error that prevents a backup with a freeze.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum FreezeError {
-    #[error("the limit of a freeze must be above 0, and at most {most_seconds}s: requests would fail after that")]
+    #[error(
+        "the freeze limit must be greater than 0 and at most {most_seconds}s, because requests would fail during a \
+         longer freeze"
+    )]
     LimitOutOfRange { most_seconds: u64 },
-    #[error("one freeze takes at most {most} volumes; back them up one by one with `jaco volume backup`")]
+    #[error("a freeze can include at most {most} volumes; back them up one at a time with `jaco volume backup`")]
     TooManyVolumes { most: usize },
     #[error(
-        "a backup with `--freeze` needs {} for a copy on the volume's node, which has {} free; make room, or leave \
-         `--freeze` out",
+        "a backup with `--freeze` needs {} for a staging copy on the volume's node, but only {} is available; free \
+         up space, or omit `--freeze`",
         size_text(*.needed_bytes),
         size_text(*.free_bytes)
     )]

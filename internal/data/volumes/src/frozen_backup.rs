@@ -60,7 +60,7 @@ pub(crate) async fn back_up(
         let settled = output.while_wanted(copy_live).await?;
         // The freeze is short and continues without the client, so that the node knows when the containers resume.
         let took = staging.freeze(settled, limit, async { Ok(()) }, &report).await?;
-        report(&format!("sending the copy, after a freeze of {:.1} s", took.as_secs_f32()));
+        report(&format!("sending the copy after a freeze of {:.1} s", took.as_secs_f32()));
         output.while_wanted(send(&mut staging, output)).await
     };
     let ended = ended.await;

@@ -255,9 +255,9 @@ impl Volumes {
     async fn check_belongs_to(&self, volume: &str, meant: &DeploymentName) -> Result<(), UserError> {
         let Some(owner) = self.other_owner(volume, meant).await? else { return Ok(()) };
         let advice = if self.store.view().active_spec(meant).is_some() {
-            format!("rename the volume of {meant}")
+            format!("rename the volume in {meant}")
         } else {
-            format!("apply {meant} with another name for the volume, and restore that")
+            format!("apply {meant} with a different volume name, then restore that volume")
         };
         Err(OfOtherDeployment { volume: volume.to_owned(), owner, advice }.into())
     }
@@ -302,11 +302,11 @@ impl Volumes {
 
     async fn back_up(&self, name: &str, output: &Output<v1::VolumeEvent>) -> Result<(), UserError> {
         let mut volume = self.disk.open(name).await?;
-        output.progress("preparing its services", 0);
+        output.progress("preparing the services", 0);
         let names = [name.to_owned()];
         let hold = if self.disk.run_pre_backup(&names).await? { None } else { Some(self.hold(&names, output).await?) };
         output.progress(
-            if hold.is_some() { "copying, with its services stopped" } else { "copying after pre_backup" },
+            if hold.is_some() { "copying while services are stopped" } else { "copying after pre_backup" },
             0,
         );
         output.send_archive(volume.pack().await?).await
@@ -324,10 +324,10 @@ impl Volumes {
         let held = [target.name.clone()];
         let _hold = self.hold(&held, output).await?;
         if !restore.discards_content {
-            output.progress("keeping its content aside, with its services stopped", 0);
+            output.progress("saving the current content while services are stopped", 0);
             target.volume.keep_aside().await?;
         }
-        output.progress("copying, with its services stopped", 0);
+        output.progress("copying while services are stopped", 0);
         let archive = stream::try_unfold(archive, |mut archive| async move {
             let piece = tokio::time::timeout(SILENCE_LIMIT, archive.try_next()).await;
             let piece = piece.map_err(|_| CutOff::ClientSendsNothing)??;

@@ -79,10 +79,10 @@ impl Volumes {
         if let Some(owner) = self.other_owner(volume, &preview.name).await? {
             // Delete the record anyway, or the preview would never be cleared. The runtime writes a new record from the
             // label.
-            tracing::warn!(volume, preview = %preview.name, %owner, "the volume is another deployment's, and stays");
+            tracing::warn!(volume, preview = %preview.name, %owner, "keeping the volume because it belongs to another deployment");
         } else {
             match self.disk.remove(volume).await {
-                Ok(()) => tracing::info!(volume, preview = %preview.name, "the volume of an ended preview was deleted"),
+                Ok(()) => tracing::info!(volume, preview = %preview.name, "deleted the volume of an ended preview"),
                 // The scheduler recorded the volume, but no container ever started on it.
                 Err(error) if error.code == ErrorCode::VolumeNotFound => {}
                 Err(error) => return Err(error),

@@ -43,7 +43,7 @@ impl Copied {
         let answers = Vec::from_iter(self.transfers.into_iter().map(|transfer| transfer.receiver.answers));
         let closed = stream::iter(answers).flatten().count();
         if tokio::time::timeout(CLOSING_LIMIT, closed).await.is_err() {
-            tracing::debug!("the new node of a move has not ended its calls");
+            tracing::debug!("the destination node of a volume move did not end its calls in time");
         }
     }
 }
@@ -140,7 +140,11 @@ async fn send_round(
     output: &Output<v1::VolumeEvent>,
 ) -> Result<Duration, UserError> {
     let is_last = round == Round::Last;
-    let doing = if is_last { "copying the rest, with its services stopped" } else { "copying while its services run" };
+    let doing = if is_last {
+        "copying the last changes while services are stopped"
+    } else {
+        "copying while services are running"
+    };
     let began = Instant::now();
     let mut bytes = 0;
     for Transfer { volume, receiver } in transfers {

@@ -41,7 +41,7 @@ impl Staging {
         for name in names {
             self.copies.push(disk.stage(name).await?);
         }
-        report("preparing its services");
+        report("preparing the services");
         disk.run_pre_backup(names).await?;
         let mut rooms = self.measure().await?;
         if check_room(&rooms).is_err() && disk.remove_cached_copies().await? {
@@ -55,7 +55,7 @@ impl Staging {
     pub async fn catch_up(&mut self, disk: &dyn Disk, report: Report<'_>) -> Result<Box<dyn Settled>, UserError> {
         let mut catch_ups = 0;
         loop {
-            report("copying on its node, with its services running");
+            report("creating a staging copy while services are running");
             let mut rounds = LiveRounds::default();
             while rounds.need_another() {
                 let began = Instant::now();
@@ -79,7 +79,7 @@ impl Staging {
         afterwards: impl Future<Output = Result<(), UserError>> + Send,
         report: Report<'_>,
     ) -> Result<Duration, UserError> {
-        report("copying the rest, with its services frozen");
+        report("copying the last changes while services are frozen");
         let mut took = Duration::ZERO;
         let work = async {
             let began = Instant::now();

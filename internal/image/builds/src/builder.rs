@@ -181,7 +181,7 @@ impl Builder {
         let root = self.tree_root();
         let ((), removed) = tokio::join!(self.remove_tags(&docker), turn.blocking(move || tree::remove(&root)));
         if let Err(error) = removed.map_err(UserError::from) {
-            tracing::warn!(%error, "the context of a build stays laid out until the next build");
+            tracing::warn!(%error, "cannot remove the build context directory; it stays until the next build");
         }
         let (fingerprint, image) = stored?;
         Ok(self.remember(job.deployment, fingerprint, image))
@@ -284,7 +284,7 @@ impl Builder {
         for note in std::fs::read_dir(self.options.directory.join("tags")).into_iter().flatten().flatten() {
             let tag = tag_of(&note.file_name().to_string_lossy());
             if !docker.remove_tag(&tag).await || std::fs::remove_file(note.path()).is_err() {
-                tracing::warn!(tag, "the temporary tag of a build stays until the next build");
+                tracing::warn!(tag, "cannot remove a temporary build tag; it stays until the next build");
             }
         }
     }

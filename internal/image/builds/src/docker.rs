@@ -187,7 +187,7 @@ impl Docker {
         }
         let lines = || last.iter().rev().filter(|line| !line.is_empty() && status.code().is_some());
         let reason = lines().find_map(|line| line.strip_prefix("ERROR: ")).or(lines().next().map(String::as_str));
-        let reason = reason.map_or_else(|| format!("docker has ended with {status}"), |line| format!("{line:.500}"));
+        let reason = reason.map_or_else(|| format!("docker exited with {status}"), |line| format!("{line:.500}"));
         Err(BuildError::Docker { reason, output: Vec::from(last).join("\n") })
     }
 

@@ -137,7 +137,7 @@ impl EngineCache {
             spans.push(build);
         };
         if let Err(error) = self.change_spans(note).await {
-            tracing::warn!(%error, "no cleanup will remove the cache of this build");
+            tracing::warn!(%error, "cannot record the build time; cleanups will not remove this build's cache");
         }
     }
 
@@ -176,7 +176,7 @@ impl EngineCache {
     pub(crate) async fn api_version(&self) -> io::Result<ApiVersion> {
         let answer = tokio::time::timeout(PING_LIMIT, self.send(Method::GET, "/_ping")).await??;
         let version = answer.headers().get("api-version").and_then(|text| ApiVersion::parse(text.to_str().ok()?));
-        version.ok_or_else(|| io::Error::other("the engine tells no version"))
+        version.ok_or_else(|| io::Error::other("the Docker daemon did not report its API version"))
     }
 
     /// Returns the directory that contains Docker's images and build cache.
@@ -276,7 +276,10 @@ fn success(answer: Response<Bytes>) -> io::Result<Bytes> {
     let status = answer.status();
     let body = answer.into_body();
     if !status.is_success() {
-        return Err(io::Error::other(format!("the engine answers {status}: {:.200}", String::from_utf8_lossy(&body))));
+        return Err(io::Error::other(format!(
+            "the Docker daemon responded with {status}: {:.200}",
+            String::from_utf8_lossy(&body)
+        )));
     }
     Ok(body)
 }

@@ -9,34 +9,36 @@ use jaco_types::{ErrorCode, UserError, size_text};
 /// A build error.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum BuildError {
-    #[error("no node that may build has the architecture {0:?}; a build runs in no emulator")]
+    #[error("no eligible build node has architecture {0:?}; builds do not run under emulation")]
     NoNodeOfArchitecture(String),
     /// Contains the reasons of the first few nodes, each prefixed with the node's name.
     #[error("no node can build: {}", .0.join("; "))]
     NoAbleNode(Vec<String>),
     #[error(transparent)]
     Unable(#[from] Unable),
-    #[error("{limit} builds already run or wait there; try again later")]
+    #[error("{limit} builds are already running or queued on the node; try again later")]
     QueueFull { limit: usize },
-    #[error("the client has gone")]
+    #[error("the client disconnected")]
     ClientGone,
-    #[error("the client has sent nothing for {} s", .0.as_secs())]
+    #[error("the client sent nothing for {} s", .0.as_secs())]
     ClientSilent(Duration),
-    #[error("a message of the client does not fit this stage of the build")]
+    #[error("the client sent an unexpected message for this stage of the build")]
     UnexpectedMessage,
-    #[error("the client has sent no value for the secret {id}")]
+    #[error("the client sent no value for secret {id}")]
     SecretNotSent { id: String },
     #[error(transparent)]
     Context(#[from] ContextError),
-    #[error("it was stopped after {} minutes", .0.as_secs() / 60)]
+    #[error("the build timed out after {} minutes", .0.as_secs() / 60)]
     OutOfTime(Duration),
     #[error(
-        "it was stopped, because the node had less than {} of memory left; give a larger node the label `builder`",
+        "the build was aborted because the node had less than {} of free memory; add the label `builder` to a \
+         larger node",
         size_text(*.reserve_bytes)
     )]
     OutOfMemory { reserve_bytes: u64 },
     #[error(
-        "it would leave less than {} on the disk of {}; make room there, or give another node the label `builder`",
+        "the build would leave less than {} free on the disk that contains {}; free up space there, or add the \
+         label `builder` to another node",
         size_text(*.reserve_bytes),
         .folder.display()
     )]
@@ -44,33 +46,36 @@ pub(crate) enum BuildError {
     /// `docker build` failed. `reason` is the line with the cause, and `output` contains the last lines of output.
     #[error("{reason}{}", advice(.reason))]
     Docker { reason: String, output: String },
-    #[error("the node cannot store its image: {0}")]
+    #[error("the node cannot store the built image: {0}")]
     NotStored(String),
-    #[error("the node has no room for the files of the build")]
+    #[error("the node does not have enough disk space for the build files")]
     DiskFull,
     /// A file or process operation on the node failed.
-    #[error("the node cannot prepare it: {0}")]
+    #[error("the node cannot prepare the build: {0}")]
     Io(io::Error),
-    #[error("a thread of the build has failed")]
+    #[error("a build thread failed")]
     Thread(#[source] tokio::task::JoinError),
 }
 
 /// The reason why a node cannot build at all.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Unable {
-    #[error("it has no `docker` program; install docker-cli and docker-buildx there")]
+    #[error("the `docker` CLI is not installed; install docker-cli and docker-buildx on the node")]
     NoProgram,
-    #[error("its `docker` lacks the plugin buildx; install docker-buildx or docker-buildx-plugin there")]
+    #[error("the `docker` CLI lacks the buildx plugin; install docker-buildx or docker-buildx-plugin on the node")]
     NoBuildx,
-    #[error("its `docker` has not answered within {0:?}; the machine may be overloaded")]
+    #[error("the `docker` CLI did not respond within {0:?}; the node may be overloaded")]
     SlowProgram(Duration),
-    #[error("its engine does not answer")]
+    #[error("the Docker daemon is not responding")]
     SilentEngine,
-    #[error("a limited token needs Docker 25 or later there, to keep it from other deployments' images")]
+    #[error(
+        "a scoped token requires Docker 25 or later on the node, to deny the build access to other deployments' \
+         images"
+    )]
     NoSourcePolicy,
     #[error(
-        "`additional_contexts` and the images of other services need Docker 23 or later there; \
-         upgrade it, or use `--build=local`"
+        "`additional_contexts` and using other services' images require Docker 23 or later on the node; upgrade \
+         Docker, or use `--build=local`"
     )]
     NoNamedContexts,
     /// The Docker CLI configuration cannot be written.
@@ -81,48 +86,48 @@ pub(crate) enum Unable {
 /// The reason why a build context is rejected.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ContextError {
-    #[error("the context's entry {path:?} {problem}")]
+    #[error("build context entry {path:?} {problem}")]
     InvalidEntry { path: String, problem: EntryProblem },
-    #[error("the context has more than {limit} {unit}; exclude some files in .dockerignore")]
+    #[error("the build context has more than {limit} {unit}; exclude some files in .dockerignore")]
     TooLarge { limit: u64, unit: &'static str },
-    #[error("the context has no file {0:?}")]
+    #[error("the build context contains no file {0:?}")]
     NoDockerfile(String),
     #[error(
-        "the additional context {0:?} has a link with `..` or an absolute target, or a file with an unusual mode; \
-         exclude it in that directory's .dockerignore"
+        "additional context {0:?} contains a link with `..` or an absolute target, or a file with an unsupported \
+         mode; exclude it in that directory's .dockerignore"
     )]
     UnsuitableFiles(String),
-    #[error("an additional context needs a `data_dir` whose file times have nanoseconds")]
+    #[error("additional contexts require `data_dir` to be on a file system with nanosecond timestamps")]
     CoarseTimes,
-    #[error("a file of the context is not as it was listed; apply again when nothing writes to it")]
+    #[error("a file in the build context changed during the upload; apply again when nothing is writing to it")]
     NotAsListed,
-    #[error("the node's copy of {0:?} was damaged; apply again to send it anew")]
+    #[error("the node's cached copy of {0:?} was damaged; apply again to upload it again")]
     Damaged(String),
 }
 
 /// The reason why a listing entry is invalid.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum EntryProblem {
-    #[error("has no valid digest")]
+    #[error("has an invalid digest")]
     Digest,
-    #[error("has no valid path, target or mode")]
+    #[error("has an invalid path, link target or mode")]
     Form,
     #[error("is out of order")]
     Order,
-    #[error("lies in no directory")]
+    #[error("has no parent directory in the listing")]
     NoParent,
 }
 
 /// Docker failed to list or remove build cache records.
 #[derive(Debug, thiserror::Error)]
-#[error("the build cache cannot be cleaned up: {0}")]
+#[error("cannot clean up the build cache: {0}")]
 pub(crate) struct CleanupError(pub(crate) io::Error);
 
 /// Returns advice for a failure whose cause is on the node, because BuildKit's message gives none.
 fn advice(reason: &str) -> &'static str {
     let says = |parts: &[&str]| parts.iter().any(|part| reason.contains(part));
     if says(&["401 Unauthorized", "pull access denied", "no basic auth credentials", "failed to authorize"]) {
-        return "; if the base image is private, store a login with `jaco registry login`";
+        return "; if the base image is private, store credentials with `jaco registry login`";
     }
     if says(&[r#""git": executable file not found"#]) {
         return "; install git on that node";

@@ -61,7 +61,8 @@ impl Images {
     }
 
     async fn read_document(self: &Arc<Self>, image: &Image) -> Result<Document, ImageError> {
-        let invalid = || ImageError::Invalid("it has no readable configuration for these nodes".to_owned());
+        let invalid =
+            || ImageError::Invalid("the image has no readable configuration for the nodes' architectures".to_owned());
         let repository = image.repository.as_ref();
         let (mut manifest, _) = self.manifest(image.digest, repository).await?;
         let child: Option<Digest> =

@@ -164,7 +164,7 @@ impl Images {
             };
             let length = pause.map_or(SHORTEST_PAUSE, |pause| LONGEST_PAUSE.min(pause.length * 2));
             self.memory().pauses.insert(digest, Pause { length, until: self.clock.monotonic() + length });
-            tracing::debug!(%digest, %error, "this node has no copy of an image yet");
+            tracing::debug!(%digest, %error, "cannot replicate the image to this node yet");
             if needed.is_active && (needed.image.repository.is_none() || error.is_local()) {
                 result = Err(UserError::from(error).with("digest", digest));
             }

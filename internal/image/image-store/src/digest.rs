@@ -38,7 +38,7 @@ impl FromStr for Digest {
 
     fn from_str(text: &str) -> Result<Self, ImageError> {
         let digest = text.strip_prefix("sha256:").and_then(Digest::from_hex);
-        digest.ok_or_else(|| ImageError::Invalid(format!("{:?} is no SHA-256 digest", format!("{text:.80}"))))
+        digest.ok_or_else(|| ImageError::Invalid(format!("{:?} is not a SHA-256 digest", format!("{text:.80}"))))
     }
 }
 

@@ -118,7 +118,7 @@ impl Disk {
 
     pub(crate) fn remove_damaged(&self, digest: Digest) {
         let removed = self.remove(digest);
-        tracing::warn!(%digest, ?removed, "a blob of an image is damaged on this disk; it is fetched again");
+        tracing::warn!(%digest, ?removed, "image blob is damaged on disk; it will be fetched again");
     }
 
     pub(crate) fn remove(&self, digest: Digest) -> io::Result<()> {
@@ -153,7 +153,7 @@ impl Disk {
 
     pub(crate) fn set_stand_in(&self, image: Digest, architecture: &str, manifest: Digest) -> Result<(), ImageError> {
         let name = Disk::stand_in_name(image, architecture);
-        let name = name.ok_or_else(|| ImageError::Invalid(format!("{architecture:?} is no architecture")))?;
+        let name = name.ok_or_else(|| ImageError::Invalid(format!("{architecture:?} is not a valid architecture")))?;
         let file = AtomicFile::unique_in(&self.made_folder(PARTIAL)?, ".tmp")?;
         let path = self.made_folder(STAND_INS)?.join(name);
         Ok(file.commit_with(manifest.to_string().as_bytes(), &path, Durability::Full)?)

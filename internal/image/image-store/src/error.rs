@@ -9,25 +9,28 @@ use jaco_types::{ErrorCode, Hostname, UserError};
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum ImageError {
     /// No responding node has the blob, and no upstream registry was queried.
-    #[error("no reachable node has it; start the nodes that are down, or run `jaco apply --build`")]
+    #[error("no reachable node has the image; start the nodes that are down, or run `jaco apply --build`")]
     Missing,
     /// No node has the blob, and the upstream registry did not provide it.
     #[error(transparent)]
     Origin(#[from] OriginError),
     /// The received data does not match the request.
-    #[error("the bytes that came for {0} have another digest or size")]
+    #[error("the data received for {0} does not match its digest or size")]
     Mismatch(String),
     /// The source stopped sending.
-    #[error("the download broke off: {0}")]
+    #[error("the download was interrupted: {0}")]
     BrokenOff(String),
     /// The blob would use up the disk's reserved space.
-    #[error("the node's disk has no room for it; free some space below its data_dir, or run `jaco image prune`")]
+    #[error(
+        "the node does not have enough disk space for the image; free up space under its data_dir, or run `jaco \
+         image prune`"
+    )]
     NoRoom,
     /// A layer is larger than Docker should unpack.
-    #[error("a layer unpacks to more than {}; keep such data in a volume", jaco_types::size_text(*.0))]
+    #[error("a layer unpacks to more than {}; store data of this size in a volume", jaco_types::size_text(*.0))]
     TooLarge(u64),
     /// A disk or socket operation on this node failed.
-    #[error("the node's image store fails: {0}")]
+    #[error("the node's image store failed: {0}")]
     Io(String),
     /// A manifest or digest is malformed.
     #[error("{0}")]
@@ -75,10 +78,10 @@ impl From<ImageError> for UserError {
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum KeepError {
     /// No quorum has the image. `rejections` contains the error from each voter that lacks it.
-    #[error("image {digest:.19} must be on {needed} of the voters before it is used{}", listed(.refusals))]
+    #[error("image {digest:.19} must be replicated to {needed} of the voters before it can be used{}", listed(.refusals))]
     TooFewCopies { digest: String, needed: usize, refusals: Vec<(Hostname, UserError)> },
     /// A cleanup would delete the blobs received so far, because nothing references them yet.
-    #[error("an image is arriving on this node; try again when the apply has ended")]
+    #[error("this node is receiving an image; try again after the apply finishes")]
     ImageArriving,
 }
 

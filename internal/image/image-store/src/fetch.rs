@@ -147,7 +147,7 @@ impl Images {
         while let Some((node, pieces)) = self.next_node(wanted, &failed).await {
             match self.receive(wanted, pieces, progress).await {
                 Err(error) if !error.is_local() => {
-                    tracing::warn!(digest = %wanted.digest, %node, %error, "a blob did not come from another node");
+                    tracing::warn!(digest = %wanted.digest, %node, %error, "cannot fetch a blob from another node");
                     progress.send_replace(Progress::Looking);
                     failed.push(node);
                     failure = error;

@@ -41,7 +41,7 @@ pub(crate) struct Platform {
 impl Manifest {
     pub(crate) fn parse(bytes: &[u8]) -> Result<Self, ImageError> {
         // Omit the parser's message, which may quote text from an untrusted registry.
-        let invalid = || ImageError::Invalid("its manifest is neither an OCI image nor one of Docker's".to_owned());
+        let invalid = || ImageError::Invalid("the image manifest is in neither OCI nor Docker format".to_owned());
         let manifest: Manifest = serde_json::from_slice(bytes).map_err(|_| invalid())?;
         // Docker and this store could interpret a document that is both a manifest and an index as different images.
         if manifest.config.is_some() == manifest.manifests.is_some() {

@@ -105,7 +105,7 @@ impl Registry {
 
     fn pushed_digest(&self) -> Result<Digest, ImageError> {
         let digest = self.shared.state().tags.get(TAG).copied();
-        digest.ok_or_else(|| ImageError::Invalid("the engine has pushed no manifest".to_owned()))
+        digest.ok_or_else(|| ImageError::Invalid("Docker did not push a manifest".to_owned()))
     }
 
     /// Returns the image that Docker pushed, and reserves it for the apply that will reference it.
@@ -184,7 +184,11 @@ async fn answer(shared: &Arc<Shared>, request: Request<Incoming>) -> Answer {
             push::begin(shared, request).await
         }
         (_, ["", "v2", _, .., "blobs", "uploads", id]) if takes_uploads => push::go_on(shared, id, request).await,
-        (Method::GET, _) => Err(Refusal::new(StatusCode::NOT_FOUND, "UNSUPPORTED", "there is no such address")),
-        _ => Err(Refusal::new(StatusCode::METHOD_NOT_ALLOWED, "UNSUPPORTED", "this registry does not do that")),
+        (Method::GET, _) => Err(Refusal::new(StatusCode::NOT_FOUND, "UNSUPPORTED", "no such endpoint")),
+        _ => Err(Refusal::new(
+            StatusCode::METHOD_NOT_ALLOWED,
+            "UNSUPPORTED",
+            "this registry does not support the operation",
+        )),
     }
 }

@@ -49,7 +49,7 @@ pub(crate) struct Transfer(pub(crate) watch::Receiver<Progress>);
 
 impl Transfer {
     async fn until(&mut self, has_come: impl FnMut(&Progress) -> bool) -> Progress {
-        let stopped = || Progress::Failed(ImageError::BrokenOff("the daemon stops".to_owned()));
+        let stopped = || Progress::Failed(ImageError::BrokenOff("the daemon is shutting down".to_owned()));
         self.0.wait_for(has_come).await.map_or_else(|_| stopped(), |progress| progress.clone())
     }
 
@@ -99,7 +99,7 @@ impl Transfer {
             }
             Progress::Failed(error) => Err(error),
             Progress::Looking | Progress::Writing { .. } | Progress::Stored { .. } => {
-                Err(ImageError::BrokenOff("its source has failed".to_owned()))
+                Err(ImageError::BrokenOff("the source failed".to_owned()))
             }
         }
     }
@@ -158,7 +158,7 @@ pub(crate) async fn write_all(
     on_written: impl Fn(u64),
 ) -> Result<Writer, ImageError> {
     let mut pieces = pieces.fuse();
-    let silent = |_| ImageError::BrokenOff(format!("nothing came for {} s", SILENCE.as_secs()));
+    let silent = |_| ImageError::BrokenOff(format!("no data received for {} s", SILENCE.as_secs()));
     while let Some(first) = tokio::time::timeout(SILENCE, pieces.next()).await.map_err(silent)? {
         // Batch the small network chunks, because each write costs a handoff to a blocking thread.
         let first = first?;
@@ -185,7 +185,7 @@ pub(crate) async fn collect(mut pieces: Pieces, most: u64) -> Result<Bytes, Imag
     while let Some(piece) = pieces.next().await {
         bytes.extend_from_slice(&piece?);
         if bytes.len() as u64 > most {
-            return Err(ImageError::Invalid(format!("its manifest has more than {most} bytes")));
+            return Err(ImageError::Invalid(format!("the image manifest is larger than {most} bytes")));
         }
     }
     Ok(bytes.freeze())

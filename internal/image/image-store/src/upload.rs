@@ -54,13 +54,13 @@ impl Configuration {
     fn parse(bytes: &[u8]) -> Result<Self, ImageError> {
         let invalid = |text: &str| Err(ImageError::Invalid(text.to_owned()));
         let Ok(read) = serde_json::from_slice::<Configuration>(bytes) else {
-            return invalid("its configuration is not that of an image");
+            return invalid("the image configuration is invalid");
         };
         if read.os != "linux" || read.architecture.len() > 16 || !read.architecture.chars().all(char::is_alphanumeric) {
-            return invalid("it is no image for Linux");
+            return invalid("the image is not a Linux image");
         }
         if read.rootfs.diff_ids.len() > MAX_LAYERS {
-            return invalid("it has more layers than an engine can stack");
+            return invalid("the image has more layers than Docker supports");
         }
         Ok(read)
     }
@@ -165,7 +165,7 @@ impl Upload {
         let size = writer.written();
         blocking(move || {
             if unpacked_digest(writer.share()?, most)? != diff_id {
-                return Err(ImageError::Mismatch(format!("the layer {diff_id:.19}")));
+                return Err(ImageError::Mismatch(format!("layer {diff_id:.19}")));
             }
             writer.finish(digest, now)
         })

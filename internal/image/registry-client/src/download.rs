@@ -60,7 +60,7 @@ impl Transfer {
                     let known = (self.delivered - self.position).min(bytes.len() as u64);
                     self.position += bytes.len() as u64;
                     if self.size.is_some_and(|size| self.position > size) {
-                        return Err(self.failed("the registry sends more than it has announced"));
+                        return Err(self.failed("the registry sent more data than it announced"));
                     }
                     bytes.advance(known as usize);
                     if bytes.is_empty() {
@@ -71,7 +71,7 @@ impl Transfer {
                 }
                 Ok(None) if self.position >= self.size.unwrap_or(self.delivered) => return Ok(None),
                 Err(_) if self.size == Some(self.delivered) => return Ok(None),
-                Ok(None) => "the answer ends early".to_owned(),
+                Ok(None) => "the response ended early".to_owned(),
                 Err(error) if error.kind() == io::ErrorKind::TimedOut => return Err(self.failed(&cause(&error))),
                 Err(error) => cause(&error),
             };
@@ -101,21 +101,21 @@ impl Transfer {
 
     fn continue_with(&mut self, answer: Answer) -> Result<(), OriginError> {
         let place = place_of(&answer).filter(|(start, _)| *start <= self.delivered);
-        let (start, size) = place.ok_or_else(|| self.failed("the registry resumes at another place"))?;
+        let (start, size) = place.ok_or_else(|| self.failed("the registry resumed at the wrong offset"))?;
         self.size = self.size.or(size);
         // A partial response may end before the blob does, and only the size reveals that.
         if self.size.is_none() && answer.status == StatusCode::PARTIAL_CONTENT {
-            return Err(self.failed("the registry resumes without naming the size"));
+            return Err(self.failed("the registry resumed without reporting the size"));
         }
         if self.size.is_some_and(|size| size < self.delivered) {
-            return Err(self.failed("the registry sends more than it has announced"));
+            return Err(self.failed("the registry sent more data than it announced"));
         }
         (self.position, self.answer) = (start, answer);
         Ok(())
     }
 
     fn failed(&self, reason: &str) -> OriginError {
-        let reason = format!("{} broke off after {} bytes: {reason}", self.blob.name, self.delivered);
+        let reason = format!("{} was interrupted after {} bytes: {reason}", self.blob.name, self.delivered);
         OriginError::Other { registry: self.origin.registry(), reason }
     }
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 pub enum OriginError {
     /// `jacod` gets no response from the registry, its token server or its storage. Docker may, through a proxy or a
     /// mirror.
-    #[error("the registry {registry} cannot be reached: {reason}")]
+    #[error("cannot reach registry {registry}: {reason}")]
     Unreachable {
         /// `host[:port]`.
         registry: String,
@@ -16,7 +16,7 @@ pub enum OriginError {
     },
     /// The registry requires credentials, or rejects the given ones. Many registries also respond this way for a
     /// repository that does not exist.
-    #[error("{registry} {reason}; check the image's name, or run `jaco registry login {registry}`")]
+    #[error("{registry} {reason}; check the image name, or run `jaco registry login {registry}`")]
     LoginRefused {
         /// `host[:port]`.
         registry: String,
@@ -24,7 +24,7 @@ pub enum OriginError {
         reason: String,
     },
     /// The repository, tag or digest does not exist.
-    #[error("{repository} has no {reference}; check the image's name and tag")]
+    #[error("{repository} has no {reference}; check the image name and tag")]
     NotFound {
         /// `host/path`.
         repository: String,
@@ -32,7 +32,7 @@ pub enum OriginError {
         reference: String,
     },
     /// The registry requests a longer delay than a request waits.
-    #[error("{registry} asks for a pause: {reason}; try again in {}", humantime::format_duration(*.retry_after))]
+    #[error("{registry} is rate limiting requests: {reason}; try again in {}", humantime::format_duration(*.retry_after))]
     RateLimited {
         /// `host[:port]`.
         registry: String,

@@ -88,8 +88,8 @@ impl Failure {
         }
         let path = origin.repository.path();
         let reason = match &origin.login {
-            Some(login) => format!("refuses the login of {} for {path} ({words})", printable(&login.username)),
-            None => format!("wants a login for {path} ({words})"),
+            Some(login) => format!("rejected the credentials of {} for {path} ({words})", printable(&login.username)),
+            None => format!("requires credentials for {path} ({words})"),
         };
         Failure::Final(OriginError::LoginRefused { registry: origin.registry(), reason })
     }

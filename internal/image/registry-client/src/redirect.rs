@@ -41,7 +41,7 @@ pub(crate) async fn follow(
             headers.remove(AUTHORIZATION);
         }
     }
-    Err(Failure::other(origin, format!("there are more than {MAX_REDIRECTS} redirects")))
+    Err(Failure::other(origin, format!("more than {MAX_REDIRECTS} redirects")))
 }
 
 /// Resolves a URL from a server, and checks that it is allowed for this registry. `subject` describes the URL's source
@@ -51,8 +51,7 @@ pub(crate) fn resolve(origin: &Origin, base: &Url, reference: &str, subject: &st
     match named {
         Some(url) if url.scheme() == "https" || (url.scheme() == "http" && origin.is_insecure) => Ok(url),
         Some(url) if url.scheme() == "http" => {
-            let reason =
-                format!("{subject} leads to plain HTTP, and the engine does not list the registry as insecure");
+            let reason = format!("{subject} points to plain HTTP, but Docker does not list the registry as insecure");
             Err(Failure::other(origin, reason))
         }
         _ => Err(Failure::other(origin, format!("{subject} has no valid URL"))),
@@ -62,7 +61,7 @@ pub(crate) fn resolve(origin: &Origin, base: &Url, reference: &str, subject: &st
 /// Omits the body, because object stores echo the URL's signature in it.
 fn failure_elsewhere(origin: &Origin, url: &Url, answer: &Answer) -> Failure {
     let host = &url[Position::BeforeHost..Position::AfterPort];
-    let reason = format!("it redirects to {host}, which answers {}", status_text(answer.status));
+    let reason = format!("the registry redirected to {host}, which responded with {}", status_text(answer.status));
     if answer.status == StatusCode::UNAUTHORIZED {
         // Responding to its challenge would send the credentials to a token server of its choice.
         return Failure::unreachable(origin, reason);

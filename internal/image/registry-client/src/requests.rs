@@ -138,7 +138,7 @@ impl Requests {
             Err(
                 Failure::Passing(OriginError::Unreachable { reason: plain, .. })
                 | Failure::Final(OriginError::Unreachable { reason: plain, .. }),
-            ) => *plain = format!("by HTTPS, {reason}; by plain HTTP, {plain}"),
+            ) => *plain = format!("over HTTPS, {reason}; over plain HTTP, {plain}"),
             Err(_) => {}
         }
         outcome
@@ -199,7 +199,7 @@ impl Requests {
         }
         match answer.status {
             StatusCode::PARTIAL_CONTENT if !headers.contains_key(RANGE) => {
-                Err(Failure::other(origin, "it sends only a part"))
+                Err(Failure::other(origin, "the registry sent only a partial response"))
             }
             StatusCode::OK | StatusCode::PARTIAL_CONTENT => Ok(answer),
             StatusCode::NOT_FOUND => Err(Failure::Final(OriginError::NotFound {
@@ -209,7 +209,7 @@ impl Requests {
             // This is how an HTTPS-only port responds. Docker accepts any certificate from an insecure registry, so it
             // may still succeed.
             StatusCode::BAD_REQUEST if scheme == "http" => {
-                Err(Failure::NoConnection("it refuses plain HTTP".to_owned()))
+                Err(Failure::NoConnection("the registry rejects plain HTTP".to_owned()))
             }
             _ => Err(Failure::of_answer(origin, answer, authorization.as_ref()).await),
         }

@@ -78,7 +78,7 @@ impl Grant {
         let life = Duration::from_secs(json["expires_in"].as_u64().unwrap_or_default());
         token
             .and_then(|token| Grant::new(&format!("Bearer {token}"), life))
-            .ok_or_else(|| Failure::other(origin, "its token server answers without a valid token"))
+            .ok_or_else(|| Failure::other(origin, "its token server responded without a valid token"))
     }
 }
 

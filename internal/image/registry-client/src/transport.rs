@@ -54,7 +54,8 @@ impl Transport {
         let folder = self.certs_d.join(registry);
         let roots = if url.scheme() == "http" { String::new() } else { read_roots(&folder).await };
         if !roots.is_empty() {
-            let unusable = |reason| io::Error::other(format!("the roots in {}: {reason}", folder.display()));
+            let unusable =
+                |reason| io::Error::other(format!("cannot use the CA certificates in {}: {reason}", folder.display()));
             self.client.connector(&roots).await.map_err(unusable)?;
         }
         self.client.open(url, &roots, None).await

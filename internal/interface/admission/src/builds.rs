@@ -26,7 +26,7 @@ pub fn check_level(view: &View) -> Result<(), UserError> {
     }
     Err(UserError::new(
         ErrorCode::VersionIncompatible,
-        "a node knows neither `build` nor `push`: upgrade every node first",
+        "some nodes do not support `build` and `push`; upgrade all nodes first",
     ))
 }
 
@@ -74,7 +74,7 @@ pub(crate) fn put_built_images(
         }
         check_level(view)?;
         let input = request.builds.get(name.as_str()).ok_or_else(|| {
-            let text = format!("the client has sent nothing for the build of service {name:?}; upgrade `jaco`");
+            let text = format!("the client sent no build input for service {name:?}; upgrade `jaco`");
             UserError::new(ErrorCode::VersionIncompatible, text)
         })?;
         let architecture = architecture(view, &spec.name, name, service);
@@ -107,8 +107,7 @@ pub(crate) fn put_built_images(
                 );
             }
             None => {
-                let text =
-                    format!("the cluster has no image that was built from these files for {name:?}; apply again");
+                let text = format!("the cluster has no image built from these files for service {name:?}; apply again");
                 return Err(UserError::new(ErrorCode::Conflict, text).with("service", name));
             }
         }

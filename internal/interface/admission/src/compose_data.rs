@@ -27,7 +27,7 @@ use self::missed::{has_data, is_all_settled, is_settled, may_use_data, missed, p
 use self::objection::{described, fit_nothing, objection};
 use self::other_names::about_alike;
 
-const MOVE_IN_AGAIN: &str = "move in a second time, as the guide \"Coming from docker compose\" says";
+const MOVE_IN_AGAIN: &str = "repeat the migration as described in the guide \"Migrate from Docker Compose\"";
 
 /// The Compose data that an apply found.
 #[derive(Debug, Default)]
@@ -63,17 +63,15 @@ fn about_silent_node(
         (ComposeData::Leave, _) => return Ok(None),
         (ComposeData::Unspecified, None) if spec.volumes.is_empty() => return Ok(None),
         (ComposeData::Unspecified, None) => {
-            return Ok(Some(warning(format!(
-                "{host} does not say whether docker compose has data of this project there"
-            ))));
+            return Ok(Some(warning(format!("cannot check {host} for Docker Compose data of this project"))));
         }
         (ComposeData::Unspecified, Some(project)) => format!(
-            "{host} does not answer, and docker compose has data of {project} there. Apply with `--copy-compose-data` \
-             when that node is back, or with `--empty-compose-data` to start empty"
+            "{host} is not responding, and has Docker Compose data of project {project}. Apply with \
+             `--copy-compose-data` when the node is back, or with `--empty-compose-data` to start with empty volumes"
         ),
         (ComposeData::Copy, _) => format!(
-            "{host} does not say whether docker compose has data of this project there, so the copy could be \
-             incomplete; apply again when that node is back, or has been removed"
+            "cannot check {host} for Docker Compose data of this project, so the copy could be incomplete; apply \
+             again when the node is back or has been removed"
         ),
     };
     if request.dry_run && request.compose_data() == ComposeData::Unspecified {
@@ -101,15 +99,14 @@ fn about_the_rest(empty: &BTreeSet<String>, left: &[ComposeVolume]) -> Option<St
     let mut facts = Vec::new();
     if !empty.is_empty() {
         facts.push(format!(
-            "these volumes get no copy, and start empty: {}",
+            "these volumes have no Compose data to copy and start empty: {}",
             Vec::from_iter(empty.iter().cloned()).join(", ")
         ));
     }
     if !left.is_empty() {
-        facts.push(format!("these of compose are not copied: {}", described(left)));
+        facts.push(format!("these Compose volumes are not copied: {}", described(left)));
     }
-    let text =
-        format!("{}. If that is wrong, check the names of the project, its services and its volumes", facts.join("; "));
+    let text = format!("{}. If this is unexpected, check the project, service and volume names", facts.join("; "));
     (!facts.is_empty()).then_some(text)
 }
 
@@ -119,7 +116,11 @@ fn about_the_rest(empty: &BTreeSet<String>, left: &[ComposeVolume]) -> Option<St
 /// Errors: `permission_denied`.
 fn refuse_foreign(identity: &str, limit: &DeploymentLimit, volumes: &[ComposeVolume]) -> Result<(), UserError> {
     let Some(foreign) = volumes.iter().find(|volume| !limit.allows(&volume.project)) else { return Ok(()) };
-    Err(limit.refusal_to_add(identity, "volumes", &format!("the volume {}, as that name is taken", foreign.name)))
+    Err(limit.refusal_to_add(
+        identity,
+        "volumes",
+        &format!("volume {}, because that name is already in use", foreign.name),
+    ))
 }
 
 /// Evaluates a first apply. A volume in the spec is renamed if its name conflicts with a Compose volume.
@@ -153,10 +154,10 @@ fn judge(
     match decision {
         Ok(None) => {}
         Ok(Some(text)) if request.dry_run => found.remarks.push(warning(text)),
-        Ok(Some(text)) => found.remarks.push(warning(format!("{text}. For that, {MOVE_IN_AGAIN}"))),
+        Ok(Some(text)) => found.remarks.push(warning(format!("{text}. To do so, {MOVE_IN_AGAIN}"))),
         Err(text) if request.dry_run && choice == ComposeData::Unspecified => {
-            let plan = if volumes.is_empty() { "" } else { "; the plan is that with the copies" };
-            found.remarks.push(warning(format!("{text}. The apply is refused without such a choice{plan}")));
+            let plan = if volumes.is_empty() { "" } else { "; this plan assumes that the volumes are copied" };
+            found.remarks.push(warning(format!("{text}. The apply will be rejected until you choose{plan}")));
         }
         Err(text) => return Err(UserError::new(ErrorCode::DataChoiceNeeded, text)),
     }
@@ -186,12 +187,12 @@ fn weigh(
         if choice == ComposeData::Unspecified && empty.is_empty() {
             return Ok(Some(fit_nothing(&left)));
         }
-        return Err(format!("{}. To start empty, apply with `--empty-compose-data`", fit_nothing(&left)));
+        return Err(format!("{}. To start with empty volumes, apply with `--empty-compose-data`", fit_nothing(&left)));
     }
     let starts_empty = volumes.is_empty() && !has_data(view, spec);
     let alike = if starts_empty { findings.alike(spec) } else { None };
     match (objection(view, spec, request, volumes), alike, choice) {
-        (Some(text), Some(alike), _) => Err(format!("{text}. These may be meant: {alike}")),
+        (Some(text), Some(alike), _) => Err(format!("{text}. Possible matches: {alike}")),
         (Some(text), None, _) => Err(text),
         (None, _, ComposeData::Copy) => Ok(about_the_rest(&empty, &left)),
         (None, Some(alike), ComposeData::Unspecified) => Ok(Some(about_alike(&alike, request))),
@@ -212,7 +213,7 @@ pub(crate) fn query(
     if choice == ComposeData::Copy && !view.records_volumes() {
         return Err(UserError::new(
             ErrorCode::VersionIncompatible,
-            "a node cannot copy compose's data: upgrade every node first",
+            "some nodes do not support copying Docker Compose data; upgrade all nodes first",
         ));
     }
     let exists = view.version::<Deployment>(spec.name.as_str()).is_some();
@@ -236,8 +237,8 @@ pub(crate) fn admit(
     let Some(mut findings) = findings else {
         let name = &spec.name;
         let text = format!(
-            "{name} exists, so nothing is copied from docker compose, and it goes on with the cluster's data. To \
-             take compose's instead, {MOVE_IN_AGAIN}"
+            "deployment {name} already exists, so it keeps its data in the cluster and nothing is copied from \
+             Docker Compose. To use the Compose data instead, {MOVE_IN_AGAIN}"
         );
         let ignores_copy = request.compose_data() == ComposeData::Copy && spec.preview.is_none();
         return Ok(FoundData { remarks: Vec::from_iter(ignores_copy.then(|| warning(text))), ..FoundData::default() });

@@ -101,7 +101,7 @@ impl Admission {
         limits: &ManifestLimits,
     ) -> Result<Self, UserError> {
         if request.pull && !view.cluster().is_some_and(ClusterMeta::pins_images) {
-            let text = "a node does not know --pull: upgrade every node first, or use `jaco restart`";
+            let text = "some nodes do not support --pull; upgrade all nodes first, or use `jaco restart`";
             return Err(UserError::new(ErrorCode::VersionIncompatible, text));
         }
         let Resolved { mut spec, mut remarks } = resolve(&request, limits)?;

@@ -43,7 +43,9 @@ pub fn resolve(request: &v1::ApplyRequest, limits: &ManifestLimits) -> Result<Re
     if let Some(refusal) = refusal(&errors) {
         return Err(refusal);
     }
-    let spec = spec.ok_or_else(|| UserError::internal("the manifest gave no deployment", "no diagnostic says why"))?;
+    let spec = spec.ok_or_else(|| {
+        UserError::internal("the manifest did not produce a deployment", "no diagnostic was reported")
+    })?;
     check_replicas(&spec, limits.max_replicas)?;
     refuse_hidden(&spec)?;
     Ok(Resolved { spec, remarks: diagnostics.iter().filter_map(remark).collect() })
@@ -55,7 +57,10 @@ fn check_size(name: &str, bytes: usize, limit: usize) -> Result<(), UserError> {
     }
     Err(UserError::new(
         ErrorCode::RequestTooLarge,
-        format!("{name} has {bytes} bytes and the limit is {limit}; split the deployment into smaller ones"),
+        format!(
+            "{name} is {bytes} bytes, which exceeds the limit of {limit} bytes; split the deployment into smaller \
+             ones"
+        ),
     )
     .with("limit", limit)
     .with("size", bytes)
@@ -68,8 +73,8 @@ fn refuse_hidden(spec: &DeploymentSpec) -> Result<(), UserError> {
     let has_placeholder = |service: &ServiceSpec| service.container.has_text(HIDDEN);
     let Some((name, _)) = spec.services.iter().find(|(_, service)| has_placeholder(service)) else { return Ok(()) };
     let message = format!(
-        "service {name:?} has the text {HIDDEN}, which `jaco get deployment` shows instead of a secret; write the secret itself, or apply the \
-         file that this came from"
+        "service {name:?} contains the text {HIDDEN}, which `jaco get deployment` prints in place of a secret; \
+         replace it with the actual secret, or apply the original file"
     );
     Err(UserError::new(ErrorCode::ValidationFailed, message).with("service", name))
 }
@@ -81,7 +86,10 @@ fn check_replicas(spec: &DeploymentSpec, limit: u64) -> Result<(), UserError> {
     }
     Err(UserError::new(
         ErrorCode::RequestTooLarge,
-        format!("{} asks for {wanted} replicas and the limit of a deployment is {limit}", spec.name),
+        format!(
+            "deployment {} requests {wanted} replicas, which exceeds the limit of {limit} per deployment",
+            spec.name
+        ),
     )
     .with("limit", limit)
     .with("size", wanted)

@@ -60,8 +60,10 @@ pub(crate) fn refuse_shared_data(view: &View, spec: &DeploymentSpec) -> Result<(
         if let Some(WrittenData { name: data, .. }) = own.iter().find(is_shared) {
             let name = &spec.name;
             let owner = &other.name;
-            let text =
-                format!("{name} would write to {data}, as {owner} does; give each its own, for example by a variable");
+            let text = format!(
+                "deployment {name} would write to {data}, which deployment {owner} also writes to; give each its \
+                 own volume or path, for example with an environment variable"
+            );
             return Err(UserError::new(ErrorCode::NameConflict, text).with("name", data).with("owner", owner));
         }
     }
@@ -100,8 +102,9 @@ pub(crate) fn rename_remarks(view: &View, spec: &DeploymentSpec) -> Vec<v1::Rema
         let mut names = Vec::from_iter(copies.iter().map(|copy| copy.name()));
         names.dedup();
         let text = format!(
-            "{name} starts on empty volumes, which is right for a second environment or another project. If instead it is \
-             {other} under a new name, it leaves {} behind; `jaco volume backup` and `jaco volume restore` take each along",
+            "{name} starts with empty volumes, which is expected for a second environment or a different project. \
+             If it is {other} under a new name, it leaves {} behind; use `jaco volume backup` and `jaco volume \
+             restore` to migrate each volume",
             names.join(", ")
         );
         jaco_proto::remark_to_wire(

@@ -33,7 +33,8 @@ pub(crate) fn nodes_without_data(
         // The node is about to delete the volumes of an ended preview, and the apply reports that.
         if view.preview(name).is_none() {
             let text = format!(
-                "an earlier {name} has left the volume {} on {}; remove it with `jaco volume remove`, or choose another label",
+                "an earlier deployment named {name} left the volume {} on {}; remove it with `jaco volume remove`, \
+                 or choose another label",
                 left.engine_name, node.hostname
             );
             return Err(UserError::new(ErrorCode::Conflict, text));

@@ -119,9 +119,10 @@ fn question(path: &str, changed: Option<&[String]>) -> String {
         Some((named, others)) => format!(" ({} and {} more)", named.join(", "), others.len()),
     };
     format!(
-        "{path}: containers write to its volume, and your files differ from those that were sent last{files}; apply with \
-         `--merge-files {path}` to update them there, or with `--keep-files {path}` to leave the volume alone, as a database needs. \
-         `seeds: {{{path}: merge}}` or `keep` in jaco.yaml says so for good"
+        "{path}: containers write to this volume, and your files have changed since the last upload{files}; apply \
+         with `--merge-files {path}` to update them in the volume, or with `--keep-files {path}` to leave the \
+         volume unchanged, as a database requires. To make the choice permanent, set `seeds: {{{path}: merge}}` or \
+         `keep` in jaco.yaml"
     )
 }
 
@@ -157,14 +158,15 @@ pub(crate) fn guard_seeds(
     let configured = jaco_manifest::seed_choices(&request.jaco_yaml);
     let unknown = configured.keys().filter(|path| !found.contains_key(*path));
     let mut remarks =
-        Vec::from_iter(unknown.map(|path| warning(path, format!("`seeds` names {path}, which no service mounts"))));
+        Vec::from_iter(unknown.map(|path| warning(path, format!("`seeds` lists {path}, but no service mounts it"))));
     let mut conflicts = BTreeMap::new();
     for (path, found) in found {
         let Found::Seed(sent) = found.clone() else { continue };
         let choice = request.paths.get(path).and_then(flag).or(configured.get(path).copied());
         if existing.volumes.get(path.as_str()).is_some_and(|volume| volume.is_live_data) {
             if choice == Some(SeedChoice::Merge) {
-                let text = format!("{path} came with --copy-data or --empty-data, so no files are merged into it");
+                let text =
+                    format!("{path} was initialized with --copy-data or --empty-data, so no files are merged into it");
                 remarks.push(warning(path, text));
             }
             continue;

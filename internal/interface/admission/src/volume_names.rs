@@ -29,8 +29,8 @@ pub fn refuse_taken_names(view: &View, spec: &DeploymentSpec) -> Result<(), User
     let shared_before = view.active_spec(&spec.name).map(|active| shared_names(view, active)).unwrap_or_default();
     let Some((name, owner)) = shared.iter().find(|(name, _)| !shared_before.contains_key(*name)) else { return Ok(()) };
     let text = format!(
-        "with the placeholders filled in, the volume name {name:?} belongs to deployment {owner:?}; rename the \
-         volume, or declare it `external: true` to share it"
+        "after placeholder expansion, the volume name {name:?} belongs to deployment {owner:?}; rename the volume, \
+         or declare it as `external: true` to share it"
     );
     let error = UserError::new(ErrorCode::NameConflict, text);
     Err(error.with("kind", ClaimKind::VolumeName.as_str()).with("key", name).with("owner", owner))
@@ -42,10 +42,10 @@ pub fn refuse_taken_names(view: &View, spec: &DeploymentSpec) -> Result<(), User
 pub fn shared_name_remark(view: &View, known: &View, spec: &DeploymentSpec) -> Option<v1::Remark> {
     let (name, other) = shared_names(view, spec).pop_first()?;
     let is_known = known.get::<Deployment>(other.as_str()).is_some();
-    let owner = if is_known { format!("the deployment {other}") } else { "another deployment".to_owned() };
+    let owner = if is_known { format!("deployment {other}") } else { "another deployment".to_owned() };
     let text = format!(
-        "{owner} has a volume named {name} too, once the placeholders are filled in; on a node where one of them \
-         has made it, the other's replica cannot start until one of the volumes is renamed"
+        "after placeholder expansion, {owner} also has a volume named {name}; on a node where one deployment has \
+         created that volume, the other's replica cannot start until you rename one of the volumes"
     );
     let mut warning = UserError::new(ErrorCode::NameConflict, text);
     if is_known {

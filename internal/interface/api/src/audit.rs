@@ -64,7 +64,7 @@ impl Selection {
         let mut types = BTreeSet::new();
         for name in &request.types {
             types.insert(audit_type(name).ok_or_else(|| {
-                UserError::new(ErrorCode::Usage, format!("{name:?} is no type of audit event")).with("type", name)
+                UserError::new(ErrorCode::Usage, format!("unknown audit event type {name:?}")).with("type", name)
             })?);
         }
         Ok(Selection {

@@ -34,7 +34,8 @@ impl Api {
     pub(crate) async fn open_backup(&self, actor: Arc<str>) -> Result<Pieces, UserError> {
         let permit = self.inner.backups.clone().try_acquire_owned().map_err(|_| {
             let limit = self.parts().limits.backups;
-            let text = format!("this node already makes {limit} backups; wait until one is done, or ask another node");
+            let text =
+                format!("this node is already running {limit} backups; wait for one to finish, or use another node");
             over_limit(text, limit, "backups")
         })?;
         let view = self.current_view().await?;
@@ -81,7 +82,7 @@ impl Backup {
         if let Some((blobs, _)) = &blobs {
             for blob in jaco_controlplane::blobs_to_back_up(&view) {
                 if let Err(error) = blobs.open(blob).await {
-                    tracing::warn!(%blob, %error, "the backup lacks project files; apply again after a restore");
+                    tracing::warn!(%blob, %error, "some project files are missing from the backup; apply again after a restore");
                 }
             }
         }
@@ -90,7 +91,7 @@ impl Backup {
             write_backup(&view, &origin, blobs.as_ref().map(|(blobs, keyring)| (blobs.disk(), keyring)), &mut sender)
         })
         .await;
-        let failed = |reason: &dyn std::fmt::Display| UserError::internal("the backup could not be made", reason);
+        let failed = |reason: &dyn std::fmt::Display| UserError::internal("cannot create the backup", reason);
         let last = match written {
             Ok(Ok(summary)) => self.record(summary).await,
             Ok(Err(error)) => Err(failed(&error)),
@@ -132,7 +133,7 @@ impl PieceSender {
     fn send(&mut self) -> io::Result<()> {
         let data = std::mem::take(&mut self.piece);
         let answer = v1::BackupResponse { part: Some(v1::backup_response::Part::Data(data)) };
-        let disconnected = |_| io::Error::new(io::ErrorKind::BrokenPipe, "the client went away");
+        let disconnected = |_| io::Error::new(io::ErrorKind::BrokenPipe, "the client disconnected");
         self.answers.blocking_send(Ok(answer)).map_err(disconnected)
     }
 }

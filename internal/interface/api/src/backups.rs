@@ -36,8 +36,9 @@ impl backups_server::Backups for Api {
         answer(async {
             if !caller.requester().rights.allows_privileged {
                 let text = format!(
-                    "{} is not privileged, and a repository gets the data of every deployment; run this as root on a \
-                     node, or issue a token there with `--allow-privileged`",
+                    "{} lacks the privileged permission, which is required because a repository receives the data \
+                     of every deployment; run this command as root on a node, or issue a token there with \
+                     `--allow-privileged`",
                     caller.name
                 );
                 return Err(UserError::new(ErrorCode::PrivilegeDenied, text));

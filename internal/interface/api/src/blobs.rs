@@ -18,7 +18,7 @@ const REPLICATION_STEP: Duration = Duration::from_secs(20);
 pub(crate) fn blob_ids(list: v1::BlobList) -> Result<Vec<BlobId>, UserError> {
     if list.blobs.len() > MAX_PATHS {
         return Err(over_limit(
-            format!("a project mounts at most {MAX_PATHS} paths; mount their directories instead"),
+            format!("a project can mount at most {MAX_PATHS} paths; mount their parent directories instead"),
             MAX_PATHS,
             "paths",
         ));

@@ -97,7 +97,7 @@ impl Api {
         let request = v1::ApplyRequest { jaco_yaml, compose_yaml, ..Default::default() };
         let spec = self.offload(move |api| resolve(&request, &api.manifest_limits())).await?.spec;
         let unknown = || {
-            let text = "the texts have no such deployment, or no such service with `build`";
+            let text = "the manifests do not define this deployment, or the service has no `build` section";
             UserError::new(ErrorCode::UnknownService, text)
         };
         // The caller's scope was checked against the name in the request, so the manifests must not belong to another
@@ -111,7 +111,10 @@ impl Api {
             return Err(UserError::new(ErrorCode::ValidationFailed, obstacle));
         }
         if build.network == BuildNetwork::Host && !by.rights.may_reach_host() {
-            let text = format!("{identity} may not reach the host, as `build.network: host` does; remove it");
+            let text = format!(
+                "{identity} lacks the host access permission, which `build.network: host` requires; remove that \
+                 setting"
+            );
             return Err(UserError::new(ErrorCode::PrivilegeDenied, text).with("fields", "build.network"));
         }
         let job = Job {
@@ -143,7 +146,12 @@ impl Api {
                 None => None,
             };
             let image = find_image(view, deployment, &base.fingerprint, result.as_ref());
-            let gone = || UserError::new(ErrorCode::Conflict, format!("the cluster no longer has {name}; apply again"));
+            let gone = || {
+                UserError::new(
+                    ErrorCode::Conflict,
+                    format!("base image {name} is no longer in the cluster; apply again"),
+                )
+            };
             images.insert(name.clone(), image.ok_or_else(gone)?);
         }
         Ok(images)
@@ -170,7 +178,7 @@ impl Api {
                     has_named_contexts: job.needs().named_contexts,
                 };
                 let status = if view.is_lost(node.id) {
-                    Err("it is down".to_owned())
+                    Err("the node is down".to_owned())
                 } else {
                     self.ask(node.id, question).await.map_err(|error| error.message)
                 };
@@ -239,7 +247,7 @@ impl Api {
 
 fn start_of(first: Option<v1::BuildRequest>) -> Result<v1::BuildStart, UserError> {
     let Some(Message::Start(start)) = first.and_then(|first| first.message) else {
-        return Err(UserError::new(ErrorCode::ValidationFailed, "the first message does not say what to build"));
+        return Err(UserError::new(ErrorCode::ValidationFailed, "the first message does not specify what to build"));
     };
     Ok(start)
 }

@@ -72,7 +72,7 @@ pub(crate) fn operator<T>(request: &Request<T>) -> Result<Identity, Status> {
     match caller(request) {
         Caller::Operator(identity) => Ok(identity),
         Caller::Node(_) | Caller::Anonymous => {
-            Err(to_status(&UserError::new(ErrorCode::PermissionDenied, "the caller cannot be identified")))
+            Err(to_status(&UserError::new(ErrorCode::PermissionDenied, "cannot identify the caller")))
         }
     }
 }

@@ -41,7 +41,7 @@ impl Api {
     fn read_authority(&self) -> Result<v1::InternalAuthority, UserError> {
         let view = self.view()?;
         let text =
-            "there is no internal authority yet; make one with `jaco certificate authority --domains lan,home.arpa`";
+            "the cluster has no internal CA yet; create one with `jaco certificate authority --domains lan,home.arpa`";
         let authority = view
             .get::<InternalAuthority>(CLUSTER_KEY)
             .ok_or_else(|| UserError::new(ErrorCode::CertificateNotFound, text))?;

@@ -148,15 +148,17 @@ impl Cluster for Api {
     async fn node_reset(&self, request: Request<v1::NodeResetRequest>) -> Answer<v1::NodeOperationResponse> {
         identity(&request)?;
         answer(async {
-self.view()?;
-        let parts = self.parts();
-        if parts.consensus.original().is_none() {
-            let text = "this machine is no copy of another node, so nothing was changed; a node leaves its cluster with `jaco node remove`";
-            return Err(UserError::new(ErrorCode::Conflict, text));
-        }
-        parts.consensus.reset();
-        Ok(v1::NodeOperationResponse { hostname: parts.hostname.to_string() })
-}).await
+            self.view()?;
+            let parts = self.parts();
+            if parts.consensus.original().is_none() {
+                let text = "this host is not a clone of another node, so nothing was changed; to remove a node from \
+                            its cluster, use `jaco node remove`";
+                return Err(UserError::new(ErrorCode::Conflict, text));
+            }
+            parts.consensus.reset();
+            Ok(v1::NodeOperationResponse { hostname: parts.hostname.to_string() })
+        })
+        .await
     }
 
     async fn node_progress(&self, request: Request<v1::NodeProgressRequest>) -> Answer<v1::NodeProgressResponse> {
@@ -243,7 +245,8 @@ fn authority_waits_for(view: &View) -> Vec<String> {
 
 fn node_info(view: &View, consensus: &ConsensusStatus, node: &Node) -> v1::NodeInfo {
     let status = view.get::<NodeStatus>(&node.id.to_string());
-    let cordon = node.cordoned.then(|| ("cordoned".to_owned(), "it gets no new replicas".to_owned()));
+    let cordon =
+        node.cordoned.then(|| ("cordoned".to_owned(), "no new replicas are scheduled on this node".to_owned()));
     v1::NodeInfo {
         hostname: node.hostname.to_string(),
         address: node.address.clone(),

@@ -61,7 +61,7 @@ where
         Either::Left(Box::pin(async move {
             // A browser with a client certificate would also send it with cross-site form submissions.
             if request.headers().contains_key(header::ORIGIN) {
-                let text = "this address is not for browsers; `jaco ui` opens the dashboard";
+                let text = "this address does not serve browsers; run `jaco ui` to open the dashboard";
                 return Ok(jaco_web::refusal(request.uri().path(), &UserError::new(ErrorCode::PermissionDenied, text)));
             }
             Ok(jaco_web::answer(request, services).await)

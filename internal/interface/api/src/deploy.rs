@@ -222,8 +222,7 @@ fn check_scale(view: &View, command: &ServicesCommand, may_split: bool) -> Resul
 /// Parses the service change in a request.
 fn service_change(request: &v1::ChangeServicesRequest) -> Result<ServiceChange, UserError> {
     let name = |text: &String| {
-        let invalid =
-            |error| UserError::new(ErrorCode::UnknownService, format!("no service can have that name: {error}"));
+        let invalid = |error| UserError::new(ErrorCode::UnknownService, format!("invalid service name: {error}"));
         ServiceName::new(text.as_str()).map_err(invalid)
     };
     let services = || request.services.iter().map(name).collect::<Result<BTreeSet<_>, _>>();
@@ -236,7 +235,7 @@ fn service_change(request: &v1::ChangeServicesRequest) -> Result<ServiceChange, 
         Ok(v1::ServiceChange::Stop) => services().map(ServiceChange::Stop),
         Ok(v1::ServiceChange::Start) => services().map(ServiceChange::Start),
         Ok(v1::ServiceChange::Scale | v1::ServiceChange::Unspecified) | Err(_) => {
-            let text = "the request names no change of a service that this node knows";
+            let text = "the request does not specify a service change that this node supports";
             Err(UserError::new(ErrorCode::ValidationFailed, text).with("field", "change"))
         }
     }

@@ -71,7 +71,7 @@ impl Api {
     ) -> Result<AnswerStream<v1::ExecResponse>, Status> {
         let first = messages.message().await?.and_then(|first| first.message);
         let Some(v1::node_exec_request::Message::Start(start)) = first else {
-            return Err(to_status(&malformed("the first message does not say what to run")));
+            return Err(to_status(&malformed("the first message does not specify what to run")));
         };
         let command = v1::ExecStart { target: start.replica_id, ..start.command.unwrap_or_default() };
         if let Some(Action::Volume(action)) = &command.action {
@@ -85,7 +85,7 @@ impl Api {
             .and_then(|by| prepare(&view, &by, command))
             .map_err(|error| to_status(&error))?;
         if prepared.node != self.parts().node {
-            let text = format!("{} has moved to another node meanwhile: try again", prepared.start.target);
+            let text = format!("replica {} has been rescheduled to another node; try again", prepared.start.target);
             return Err(to_status(
                 &UserError::new(ErrorCode::Conflict, text).with("replica_id", &prepared.start.target),
             ));
@@ -120,7 +120,7 @@ pub(crate) async fn first_message(messages: &mut Streaming<v1::ExecRequest>) -> 
     match messages.message().await?.and_then(|first| first.message) {
         Some(Message::Start(start)) => Ok(start),
         Some(Message::Input(_) | Message::Size(_) | Message::End(_)) | None => {
-            Err(to_status(&malformed("the first message does not say what to run")))
+            Err(to_status(&malformed("the first message does not specify what to run")))
         }
     }
 }

@@ -51,7 +51,7 @@ impl images_server::Images for Api {
         answer(async {
             let request = request.into_inner();
             let view = self.current_view().await?;
-            tracing::info!(%actor, dry_run = request.dry_run, "images are pruned");
+            tracing::info!(%actor, dry_run = request.dry_run, "pruning images");
             let now_ms = self.parts().images()?.now_ms();
             let is_unused = |push: &&PushedImage| {
                 let may_await_apply = now_ms.saturating_sub(push.pushed_at_ms) < AWAITS_APPLY_MS;
@@ -161,7 +161,7 @@ pub async fn read_image_blob(nodes: &dyn OtherNodes, node: &Node, request: BlobR
         }
     };
     let mut pieces = open(nodes, node, stream::iter([request]).boxed()).await?;
-    pieces.try_next().await?.ok_or_else(|| UserError::new(ErrorCode::Unreachable, "the node has sent nothing"))?;
+    pieces.try_next().await?.ok_or_else(|| UserError::new(ErrorCode::Unreachable, "the node sent no data"))?;
     Ok(pieces.map_ok(|piece| piece.data).map_err(|error| ImageError::BrokenOff(error.message)).boxed())
 }
 

@@ -240,6 +240,7 @@ impl Api {
 fn uninitialized() -> UserError {
     UserError::new(
         ErrorCode::ClusterUninitialized,
-        "this node does not belong to a cluster yet: start one with `jaco cluster init`, or have it join one with `jaco node join`",
+        "this node is not part of a cluster yet; create one with `jaco cluster init`, or join one with `jaco node \
+         join`",
     )
 }

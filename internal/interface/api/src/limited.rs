@@ -51,7 +51,10 @@ impl Identity {
         }
         error.details.retain(|key, _| ["kind", "key", "domain", "name"].contains(&key.as_str()));
         let subject = ["key", "domain", "name"].iter().find_map(|key| error.details.get(*key));
-        error.message = format!("{} is taken by another deployment", subject.map_or("something in it", String::as_str));
+        error.message = format!(
+            "{} is already used by another deployment",
+            subject.map_or("a resource in this request", String::as_str)
+        );
         error
     }
 }
@@ -82,7 +85,7 @@ impl Api {
     /// Errors: `blob_missing` for a blob that the caller may not use, whether or not the cluster has it.
     pub(crate) fn check_blobs(&self, view: &View, caller: &Identity, blobs: &[BlobId]) -> Result<(), UserError> {
         let Some(blob) = blobs.iter().find(|blob| !self.may_use_blob(view, caller, blob)) else { return Ok(()) };
-        let text = format!("{} has not sent the project's files to this node; run `jaco apply` again", caller.name);
+        let text = format!("{} has not uploaded the project files to this node; run `jaco apply` again", caller.name);
         Err(UserError::new(ErrorCode::BlobMissing, text).with("blob", blob))
     }
 }

@@ -30,8 +30,8 @@ fn end_of(life: Duration, now_ms: u64) -> u64 {
 
 pub(crate) fn domain(view: &View) -> Result<&Domain, UserError> {
     view.dashboard_domain().ok_or_else(|| {
-        let text = "the dashboard has no domain; `jaco ui` needs none, and an admin gives it one with \
-                    `jaco cluster set dashboard_domain=NAME`";
+        let text = "the dashboard has no domain; use `jaco ui`, which does not need one, or have an admin run `jaco \
+                    cluster set dashboard_domain=NAME`";
         UserError::new(ErrorCode::RouteNotFound, text)
     })
 }
@@ -51,7 +51,7 @@ pub(crate) fn token_of<'a>(view: &'a View, login: &DashboardLogin) -> Result<Opt
     {
         return Ok(Some(token));
     }
-    Err(UserError::new(ErrorCode::TokenRevoked, format!("{} was revoked", login.identity)))
+    Err(UserError::new(ErrorCode::TokenRevoked, format!("the token for {} has been revoked", login.identity)))
 }
 
 fn ended() -> UserError {
@@ -90,12 +90,16 @@ pub(crate) fn issue_link(
     let (live, ended): (Vec<_>, Vec<_>) = view.list::<DashboardLogin>().partition(is_live);
     let identity = &*caller.name;
     if live.iter().filter(|login| login.is_link && login.identity == identity).count() >= MOST_LINKS {
-        let text = format!("{identity} has {MOST_LINKS} unused links; use one, or wait a minute");
+        let text = format!(
+            "{identity} already has {MOST_LINKS} unused login links; use one, or wait a minute for them to expire"
+        );
         return Err(UserError::new(ErrorCode::RequestTooLarge, text).with("limit", MOST_LINKS));
     }
     if live.len() >= MOST_OF_CLUSTER {
-        let text =
-            format!("{MOST_OF_CLUSTER} browsers are logged in; `jaco ui --log-out` ends the logins of an identity");
+        let text = format!(
+            "the cluster has reached its limit of {MOST_OF_CLUSTER} dashboard sessions; run `jaco ui --log-out` to \
+             end the sessions of an identity"
+        );
         return Err(UserError::new(ErrorCode::RequestTooLarge, text).with("limit", MOST_OF_CLUSTER));
     }
     let mut transaction = Transaction::new(identity);
@@ -123,7 +127,7 @@ fn keep_domain(transaction: &mut Transaction, view: &View) {
 }
 
 pub(crate) fn no_such_link() -> UserError {
-    UserError::new(ErrorCode::TokenInvalid, "this code is wrong, used, or older than a minute")
+    UserError::new(ErrorCode::TokenInvalid, "the login code is invalid, already used, or more than a minute old")
 }
 
 /// Exchanges a link for a session of the browser at this address.

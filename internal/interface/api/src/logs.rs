@@ -43,7 +43,7 @@ impl Api {
         let share = self.call_limits().log_streams.take(caller)?;
         let permit = self.inner.log_streams.clone().try_acquire_owned().map_err(|_| {
             let limit = self.parts().limits.log_streams;
-            let text = format!("this node already serves {limit} log streams; end some of them first");
+            let text = format!("this node has reached its limit of {limit} log streams; close some of them first");
             over_limit(text, limit, "log_streams")
         })?;
         let search = self.parts().logs.search(request).await?;
@@ -111,7 +111,8 @@ fn purged((node, answer): (&Node, Result<v1::PurgedLogs, UserError>)) -> v1::Pur
     let purged = match answer {
         Ok(purged) => purged,
         Err(error) if error.code == ErrorCode::VersionIncompatible => {
-            let warning = "its release is too old to purge what a newer one may have stored there".to_owned();
+            let warning = "this node runs a version that is too old to purge logs that a newer version may have stored"
+                .to_owned();
             v1::PurgedLogs { warnings: vec![warning], ..Default::default() }
         }
         Err(error) => v1::PurgedLogs { error: error.message, ..Default::default() },

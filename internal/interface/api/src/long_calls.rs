@@ -18,7 +18,7 @@ impl Api {
         let share = self.call_limits().execs.take(caller)?;
         let permit = self.inner.execs.clone().try_acquire_owned().map_err(|_| {
             let limit = self.parts().limits.execs;
-            let text = format!("this node already serves {limit} commands in containers; end some of them first");
+            let text = format!("this node has reached its limit of {limit} exec sessions; close some of them first");
             over_limit(text, limit, "exec_sessions")
         })?;
         Ok((share, permit))
@@ -38,6 +38,6 @@ pub(crate) fn requester(view: &View, identity: &str) -> Result<Requester, UserEr
     {
         return Ok(token.requester());
     }
-    let text = format!("{identity:?} may not run commands in containers");
+    let text = format!("{identity:?} is not permitted to run commands in containers");
     Err(UserError::new(ErrorCode::PermissionDenied, text).with("identity", identity))
 }

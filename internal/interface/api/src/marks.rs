@@ -4,19 +4,20 @@ use jaco_consensus::Sighting;
 use jaco_state::View;
 use jaco_types::{DATA_WAITS_DETAIL, ErrorCode, Node, NodeId, NodeMark, PUT_BACK_DETAIL, UserError};
 
-const PUT_BACK: &str = "it was put back to an earlier state, and counts for no majority until the other voters have \
-                        answered it and it has caught up";
-const KEPT_OUT: &str = "and is kept out; run `sudo jaco node reset` there, or switch it off";
+const PUT_BACK: &str = "the node was restored from a snapshot, and does not count toward the quorum until the other \
+                        voters have responded and it has caught up";
+const KEPT_OUT: &str = "and is excluded from the cluster; run `sudo jaco node reset` on it, or shut it down";
 
 /// Describes a node that cannot reach any other node from its new address. Completes "this node has …".
-pub const UNCONFIRMED: &str = "a new address, and no other node answers; it may be a copy, so it starts nothing until one does. \
-                               If the others are gone for good, use `sudo jaco cluster recover`";
+pub const UNCONFIRMED: &str = "a new address, and no other node responds; it may be a clone, so it starts nothing \
+                               until another node responds. If the other nodes are permanently lost, run `sudo jaco \
+                               cluster recover`";
 
 /// Returns the error that a clone of the node at `original` responds with.
 pub fn is_copy(original: &str) -> UserError {
     let text = format!(
-        "this machine is a copy of the node at {original}, so it starts nothing; to make it a new node, run `sudo jaco node reset` \
-         here, and then let it join"
+        "this host is a clone of the node at {original}, so it starts nothing; to use it as a new node, run `sudo \
+         jaco node reset` here, then join it to the cluster"
     );
     UserError::new(ErrorCode::NodeIsCopy, text).with("original", original)
 }
@@ -29,7 +30,7 @@ pub(crate) fn unconfirmed(sightings: &[(NodeId, Sighting)]) -> Option<(String, S
 }
 
 fn unconfirmed_detail() -> (&'static str, String) {
-    ("unconfirmed", format!("it has {UNCONFIRMED}"))
+    ("unconfirmed", format!("the node has {UNCONFIRMED}"))
 }
 
 /// Returns the node status details that follow from the node's sequence number record and from what other hosts
@@ -43,7 +44,7 @@ pub(crate) fn details(view: &View, sightings: &[(NodeId, Sighting)], node: &Node
     let seen = sightings.iter().filter(|(seen, _)| *seen == node.id).map(|(_, sighting)| match sighting {
         Sighting::PutBack => (PUT_BACK_DETAIL, PUT_BACK.to_owned()),
         Sighting::Unconfirmed => unconfirmed_detail(),
-        Sighting::Copy(address) => ("copy", format!("a copy of it runs at {address}, {KEPT_OUT}")),
+        Sighting::Copy(address) => ("copy", format!("a clone of this node is running at {address} {KEPT_OUT}")),
     });
     seen.chain(waits).chain(ahead).map(|(key, text)| (key.to_owned(), text)).collect()
 }

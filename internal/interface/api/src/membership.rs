@@ -34,10 +34,16 @@ pub(crate) fn join_request(request: v1::JoinRequest) -> Result<JoinRequest, User
         kind.check(text).map_err(|error| invalid(field, error))?;
     }
     if request.feature_level == 0 {
-        return Err(UserError::new(ErrorCode::VersionIncompatible, "the joiner does not say which features it has"));
+        return Err(UserError::new(
+            ErrorCode::VersionIncompatible,
+            "the joining node did not report its feature level",
+        ));
     }
     if request.public_names.len() > Node::MAX_PUBLIC_NAMES {
-        return Err(invalid("public_names", format!("a node has at most {}", Node::MAX_PUBLIC_NAMES)));
+        return Err(invalid(
+            "public_names",
+            format!("a node can have at most {} public names", Node::MAX_PUBLIC_NAMES),
+        ));
     }
     let public_names = request.public_names.iter().map(|name| PublicName::new(name.as_str())).collect();
     let public_names: Result<Vec<PublicName>, InvalidName> = public_names;
@@ -122,7 +128,7 @@ impl Api {
         request_id: Option<RequestId>,
     ) -> Result<v1::IssueJoinTokenResponse, UserError> {
         if request.token_hash.len() != 64 || !request.token_hash.bytes().all(|byte| byte.is_ascii_hexdigit()) {
-            return Err(invalid("token_hash", "it is not the SHA-256 of a secret in hexadecimal"));
+            return Err(invalid("token_hash", "must be the hexadecimal SHA-256 hash of a secret"));
         }
         let enrolment = self.parts().enrolment()?;
         let validity = Duration::from_millis(request.ttl_ms);

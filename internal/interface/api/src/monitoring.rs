@@ -33,8 +33,9 @@ impl Monitoring for Api {
                 if view.get::<Deployment>(name).is_none()
                     && view.list::<Node>().any(|node| node.hostname.as_str() == name)
                 {
-                    let text =
-                        format!("{name} is a node, and no deployment; `jaco top --nodes --since 24h` draws the nodes");
+                    let text = format!(
+                        "{name} is a node, not a deployment; run `jaco top --nodes --since 24h` to graph node usage"
+                    );
                     return Err(UserError::new(ErrorCode::DeploymentNotFound, text).with("deployment", name));
                 }
                 let deployment = find_deployment(&view, &request.deployment)?;
@@ -116,7 +117,7 @@ impl Answerable for v1::NodeHistoryRequest {
             let _turn = turn;
             history.read(&self)
         });
-        read.await.map_err(|error| UserError::internal("the usage history could not be read", error))?
+        read.await.map_err(|error| UserError::internal("cannot read the usage history", error))?
     }
 }
 

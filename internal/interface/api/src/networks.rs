@@ -22,8 +22,10 @@ impl Api {
     ) -> Result<v1::ChangeNetworkResponse, UserError> {
         self.view()?;
         if let Some((deployment, _)) = request.name.split_once('/') {
-            let text =
-                format!("this command is for external networks; change those of {deployment:?} in its compose file");
+            let text = format!(
+                "this command manages only external networks; to change the networks of deployment {deployment:?}, \
+                 edit its compose file"
+            );
             return Err(UserError::new(ErrorCode::ValidationFailed, text));
         }
         let name = NetworkName::new(request.name)
@@ -41,8 +43,10 @@ impl Api {
         let (to, _) = target::find(view, &request.to)?;
         let mut explained = render::connection(view, from, to)?;
         if explained.address.is_empty() {
-            explained.not_tried =
-                format!("{} is {}, and gets a name and traffic only when it is running", to.id, to.state);
+            explained.not_tried = format!(
+                "{} is {}; a replica gets a DNS name and receives traffic only while it is running",
+                to.id, to.state
+            );
             return Ok(explained);
         }
         let attempt = v1::TryConnectionRequest {

@@ -20,7 +20,7 @@ pub(crate) enum Target {
 fn unknown(hostname: &str) -> UserError {
     UserError::new(
         ErrorCode::NodeNotFound,
-        format!("no node is named {hostname}; `jaco node list` shows those there are"),
+        format!("node {hostname} not found; run `jaco node list` to list the nodes"),
     )
     .with("hostname", hostname)
 }
@@ -47,7 +47,10 @@ impl Api {
         }
         match self.parts().store.view().get::<Node>(&id.to_string()) {
             Some(node) => Ok(Target::Other(Box::new(node.clone()))),
-            None => Err(UserError::new(ErrorCode::NodeNotFound, "the node that ran it was removed from the cluster")),
+            None => Err(UserError::new(
+                ErrorCode::NodeNotFound,
+                "the node that ran the container was removed from the cluster",
+            )),
         }
     }
 
@@ -115,7 +118,7 @@ impl NodeService for Api {
     async fn diagnose(&self, request: Request<v1::DiagnoseRequest>) -> Result<Response<v1::DiagnoseResponse>, Status> {
         let actor = identity(&request)?;
         let hostname = request.into_inner().hostname;
-        tracing::debug!(%actor, %hostname, "a debug bundle is made");
+        tracing::debug!(%actor, %hostname, "creating a debug bundle");
         answer(async { self.ask(self.node_named(&hostname)?, v1::DiagnoseRequest::default()).await }).await
     }
 }

@@ -18,7 +18,7 @@ use crate::Api;
 
 /// The maximum number of concurrent deployment changes. Each uses a thread, which competes with Raft for the CPUs.
 pub(crate) const MAX_CHANGES: usize = 8;
-const FAILED: &str = "the request could not be processed";
+const FAILED: &str = "cannot process the request";
 
 impl Api {
     /// Runs `work` when a CPU is free. The wait can be long, so the caller must hold no lock.
@@ -47,7 +47,7 @@ impl Api {
                     // Check for cancellation first, because a timer panics if it is polled after the runtime has shut
                     // down.
                     biased;
-                    () = call.cancelled() => Err(UserError::new(ErrorCode::Internal, "the call was cancelled")),
+                    () = call.cancelled() => Err(UserError::new(ErrorCode::Internal, "the call was canceled")),
                     outcome = change(&deployments) => outcome,
                 }
             })
@@ -68,5 +68,5 @@ async fn run_blocking<T: Send + 'static>(
         span.in_scope(work)
     });
     // A panic message may quote the manifest, including its secrets.
-    task.await.map_err(|_panic| UserError::internal(FAILED, "its task panicked or was cancelled"))?
+    task.await.map_err(|_panic| UserError::internal(FAILED, "the task panicked or was canceled"))?
 }

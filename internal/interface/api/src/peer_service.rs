@@ -68,5 +68,8 @@ impl InternalApi {
 }
 
 fn only_a_store() -> Status {
-    to_status(&UserError::new(ErrorCode::NotSupportedYet, "this node has a store and nothing else"))
+    to_status(&UserError::new(
+        ErrorCode::NotSupportedYet,
+        "this node runs only the replicated store, not a full daemon",
+    ))
 }

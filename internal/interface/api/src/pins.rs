@@ -37,7 +37,7 @@ impl Api {
         let deadline = Instant::now() + limit;
         let look_up = |tag: String| async move {
             let answer = timeout_at(deadline, self.parts().containers.look_up_image(&tag)).await;
-            let too_slow = |_| Err(format!("its registry has not answered within {} s", limit.as_secs()));
+            let too_slow = |_| Err(format!("the registry did not respond within {} s", limit.as_secs()));
             (tag, answer.unwrap_or_else(too_slow))
         };
         stream::iter(tags).map(look_up).buffer_unordered(LOOKUPS_AT_ONCE).collect().await
@@ -62,7 +62,7 @@ impl Api {
         let read = |image: Image| async move {
             let config = async { Ok::<_, UserError>(self.parts().images()?.config(&image).await?) };
             let config =
-                timeout_at(deadline, config).await.map_err(|_| "its registry has not answered in time".to_owned());
+                timeout_at(deadline, config).await.map_err(|_| "the registry did not respond in time".to_owned());
             (image.digest.to_string(), config.and_then(|config| config.map_err(|error| error.message)))
         };
         let images = Vec::from_iter(services.iter().filter_map(Image::of));

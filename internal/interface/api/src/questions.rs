@@ -66,7 +66,7 @@ impl Api {
             let question = question.clone();
             answers.push(async move {
                 if node.id != self.parts().node && view.is_lost(node.id) {
-                    let text = format!("{} does not answer: it is down", node.hostname);
+                    let text = format!("node {} is down", node.hostname);
                     return (node, Err(UserError::new(ErrorCode::Unreachable, text).with("hostname", &node.hostname)));
                 }
                 (node, self.ask(node.id, question).await)
@@ -108,7 +108,7 @@ impl Answerable for v1::ComposeVolumesRequest {
             Ok(found)
         };
         let found = tokio::time::timeout(Self::DEADLINE, search).await;
-        found.map_err(|_| UserError::new(ErrorCode::DockerError, "its engine does not answer"))?
+        found.map_err(|_| UserError::new(ErrorCode::DockerError, "the Docker daemon is not responding"))?
     }
 }
 

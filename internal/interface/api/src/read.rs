@@ -20,7 +20,7 @@ pub(crate) fn find_deployment<'a>(view: &'a View, name: &str) -> Result<&'a Depl
 fn deployment_not_found(name: &str) -> UserError {
     UserError::new(
         ErrorCode::DeploymentNotFound,
-        format!("no deployment is named {name}; `jaco get deployments` lists them"),
+        format!("deployment {name} not found; run `jaco get deployments` to list the deployments"),
     )
     .with("deployment", name)
 }
@@ -34,7 +34,7 @@ pub(crate) fn active_revision<'a>(
         .ok_or_else(|| {
             UserError::internal(
                 format!(
-                    "the active revision {} of {} is not in the store",
+                    "active revision {} of deployment {} is missing from the cluster state",
                     deployment.active_revision, deployment.name
                 ),
                 "missing revision record",
@@ -149,7 +149,10 @@ impl Api {
             view.get::<DeploymentRevision>(&DeploymentRevision::key_of(&deployment.name, number)).ok_or_else(|| {
                 UserError::new(
                     ErrorCode::RevisionNotFound,
-                    format!("{} has no stored revision {number}; `jaco history {0}` lists them", deployment.name),
+                    format!(
+                        "deployment {} has no stored revision {number}; run `jaco history {0}` to list its revisions",
+                        deployment.name
+                    ),
                 )
                 .with("deployment", &deployment.name)
                 .with("revision", number)
@@ -207,7 +210,7 @@ impl Api {
         match filter.id {
             Some(id) if replicas.is_empty() => Err(UserError::new(
                 ErrorCode::ReplicaNotFound,
-                format!("no replica has the id {id}; `jaco get replicas` lists them"),
+                format!("replica {id} not found; run `jaco get replicas` to list the replicas"),
             )
             .with("replica_id", id)),
             Some(_) | None => Ok(v1::GetReplicasResponse { replicas }),
@@ -235,7 +238,7 @@ impl Api {
         if routes.is_empty() {
             return Err(UserError::new(
                 ErrorCode::RouteNotFound,
-                format!("no route serves {domain}; `jaco get routes` lists them"),
+                format!("no route found for {domain}; run `jaco get routes` to list the routes"),
             )
             .with("domain", &domain));
         }

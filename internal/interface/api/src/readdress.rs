@@ -27,7 +27,7 @@ impl Place {
     fn parse(text: &str) -> Result<Place, UserError> {
         let with_port = text.parse().map(|address: SocketAddr| Place(address.ip(), Some(address.port())));
         with_port.or_else(|_| text.parse().map(|address| Place(address, None))).map_err(|_| {
-            let message = format!("{text:?} is no address; write one such as 10.0.0.2, or 10.0.0.2:7001");
+            let message = format!("invalid address {text:?}; expected an IP address such as 10.0.0.2 or 10.0.0.2:7001");
             UserError::new(ErrorCode::ValidationFailed, message)
         })
     }
@@ -62,7 +62,7 @@ impl Api {
         if request.addresses.len() > MAX_ADDRESSES {
             return Err(UserError::new(
                 ErrorCode::RequestTooLarge,
-                format!("at most {MAX_ADDRESSES} addresses are tried"),
+                format!("too many addresses; the limit is {MAX_ADDRESSES}"),
             ));
         }
         let places = request.addresses.iter().map(|text| Place::parse(text)).collect::<Result<Vec<_>, _>>()?;

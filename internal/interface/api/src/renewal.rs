@@ -70,5 +70,5 @@ impl Service<http::Request<Body>> for Renewal {
 }
 
 fn not_here() -> Status {
-    to_status(&UserError::new(ErrorCode::PermissionDenied, "only the port for other nodes answers this call"))
+    to_status(&UserError::new(ErrorCode::PermissionDenied, "this call is served only on the node-to-node port"))
 }

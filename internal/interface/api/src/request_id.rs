@@ -8,8 +8,11 @@ use jaco_types::{ErrorCode, UserError};
 pub(crate) fn request_id(id: Option<v1::RequestId>) -> Result<Option<RequestId>, UserError> {
     let Some(id) = id else { return Ok(None) };
     let token: [u8; 16] = id.token.try_into().map_err(|token: Vec<u8>| {
-        UserError::new(ErrorCode::ValidationFailed, format!("a request id has 16 bytes, this one {}", token.len()))
-            .with("field", "request_id.token")
+        UserError::new(
+            ErrorCode::ValidationFailed,
+            format!("a request ID must be 16 bytes long, but this one is {}", token.len()),
+        )
+        .with("field", "request_id.token")
     })?;
     Ok(Some(RequestId { base_index: id.base_index, token }))
 }

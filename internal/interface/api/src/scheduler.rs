@@ -40,7 +40,7 @@ impl Scheduler for Api {
                 v1::RolloutCommand::Unspecified => {
                     return Err(UserError::new(
                         ErrorCode::ValidationFailed,
-                        "the request names no command that this node knows",
+                        "the request does not specify a rollout command that this node supports",
                     ));
                 }
             };
@@ -70,7 +70,7 @@ impl Scheduler for Api {
                 .await?;
             let number = String::from_utf8_lossy(&commit.reply)
                 .parse()
-                .map_err(|error| UserError::internal("the number of the run cannot be read", error))?;
+                .map_err(|error| UserError::internal("cannot parse the job run number", error))?;
             Ok(v1::RunJobResponse { number, index: commit.index })
         })
         .await

@@ -86,7 +86,11 @@ pub(crate) fn refusal(error: &UserError) -> Response<Body> {
 /// Returns the response to a request that is neither a scrape nor a gRPC call. A health probe must not receive status
 /// 200 for it.
 pub(crate) fn no_such_page() -> Response<Body> {
-    reply(StatusCode::NOT_FOUND, TEXT, "The pages of this port are /metrics and /discovery.\n".into())
+    reply(
+        StatusCode::NOT_FOUND,
+        TEXT,
+        "Not found. The HTTP endpoints on this port are /metrics and /discovery.\n".into(),
+    )
 }
 
 /// The layer that serves the scrape endpoints, and passes all other calls to the gRPC services.

@@ -94,8 +94,9 @@ impl Secrets for Api {
 
 /// Normalizes a registry name. The error does not echo the input, which may be a URL with a password.
 fn registry_key(given: &str) -> Result<String, UserError> {
-    RegistryCredential::key_of(given)
-        .ok_or_else(|| UserError::new(ErrorCode::ValidationFailed, "a registry is written as host[:port][/namespace]"))
+    RegistryCredential::key_of(given).ok_or_else(|| {
+        UserError::new(ErrorCode::ValidationFailed, "invalid registry; expected host[:port][/namespace]")
+    })
 }
 
 #[tonic::async_trait]

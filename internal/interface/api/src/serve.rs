@@ -61,10 +61,10 @@ const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(10);
 #[derive(Debug, thiserror::Error)]
 pub enum ServeError {
     /// The HTTP/2 server failed.
-    #[error("serving the API failed")]
+    #[error("the API server failed")]
     Transport(#[from] tonic::transport::Error),
     /// The listener cannot accept connections.
-    #[error("the listener takes no connections")]
+    #[error("cannot accept connections")]
     Accept(#[source] std::io::Error),
 }
 

@@ -100,7 +100,7 @@ impl Site {
             request = request.header(header::ACCEPT, accepted);
         }
         let request = request.extension(LoginCookie(cookie)).extension(HasLogin).body(body);
-        let no_page = || UserError::new(ErrorCode::Usage, "this is no address of a page");
+        let no_page = || UserError::new(ErrorCode::Usage, "invalid page URL");
         let request = request.map_err(|_| no_page())?;
         // The cookie must grant access to pages only.
         if !jaco_web::serves(request.uri().path()) {
@@ -108,7 +108,7 @@ impl Site {
         }
         let answer = self.pass_on(request, client).await;
         if answer.status() == StatusCode::UNAUTHORIZED {
-            return Ok(login::refusal(&UserError::new(ErrorCode::TokenInvalid, "your login has ended")));
+            return Ok(login::refusal(&UserError::new(ErrorCode::TokenInvalid, "your session has ended")));
         }
         Ok(answer)
     }

@@ -29,7 +29,7 @@ fn operator_name(text: &str) -> Result<OperatorName, UserError> {
     if OperatorName::is_reserved(text) {
         return Err(UserError::new(
             ErrorCode::ReservedIdentity,
-            format!("the name {text:?} is kept for the system: take another one, without a colon"),
+            format!("the name {text:?} is reserved for the system; choose a different name that contains no colon"),
         )
         .with("identity", text));
     }
@@ -96,7 +96,8 @@ impl Api {
         let domain = logins::domain(&view)?;
         let statuses = jaco_certificates::statuses(&view, SystemClock::default().now_ms());
         let lacking = statuses.into_iter().find(|status| status.domain == domain && status.issued.is_none());
-        let problem = lacking.map(|status| status.message.unwrap_or_else(|| "it is being ordered".to_owned()));
+        let problem =
+            lacking.map(|status| status.message.unwrap_or_else(|| "the certificate order is in progress".to_owned()));
         Ok(v1::IssueLinkResponse { domain: domain.to_string(), certificate_problem: problem.unwrap_or_default() })
     }
 }

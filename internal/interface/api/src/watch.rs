@@ -59,7 +59,7 @@ impl Filter {
         let mut kinds = BTreeSet::new();
         for name in &request.kinds {
             let kind = Kind::ALL.iter().find(|kind| kind.as_str() == name).ok_or_else(|| {
-                UserError::new(ErrorCode::ValidationFailed, format!("{name} is no kind of entity"))
+                UserError::new(ErrorCode::ValidationFailed, format!("unknown entity kind {name}"))
                     .with("field", "kinds")
             })?;
             kinds.insert(*kind as u32);

@@ -92,7 +92,7 @@ pub(crate) fn parse_after(
             return Ok(file);
         }
         match file.variables.iter().find(is_garbled).map(|variable| variable.line) {
-            Some(line) => Err(vec![reader::Problem { line, message: Some("the file is not UTF-8 text".to_owned()) }]),
+            Some(line) => Err(vec![reader::Problem { line, message: Some("the file is not valid UTF-8".to_owned()) }]),
             None => Ok(file),
         }
     });
@@ -106,7 +106,7 @@ pub(crate) fn parse_after(
 }
 
 fn too_large(at: &Position) -> Diagnostic {
-    let message = format!("a file of variables and its values may have {LIMIT_BYTES} bytes");
+    let message = format!("the env file or its interpolated values exceed the limit of {LIMIT_BYTES} bytes");
     let mut diagnostic = Diagnostic::new(Severity::Error, ErrorCode::RequestTooLarge, message).at(at);
     diagnostic.details.insert("limit".to_owned(), LIMIT_BYTES.to_string());
     diagnostic

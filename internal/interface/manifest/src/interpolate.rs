@@ -125,8 +125,8 @@ impl Interpolator {
         for name in &expanded.unset {
             if self.warned.len() < MAX_PROBLEMS && self.warned.insert(name.clone()) {
                 let message = format!(
-                    "the variable {} is not set and becomes the empty string; set it in {}, write a default \
-                     (`${{{name}:-value}}`), or `$${name}` if a shell in the container is to read it",
+                    "variable {} is not set and defaults to an empty string; set it in {}, add a default \
+                     (`${{{name}:-value}}`), or write `$${name}` to leave it to a shell in the container",
                     quote(name),
                     quote(&self.advised_file)
                 );
@@ -148,8 +148,8 @@ fn unset_source(text: &str, expanded: &Expanded, path: &[String], advised_file: 
         |name: &&String| [format!("${{{name}}}/"), format!("${name}/")].iter().any(|start| text.starts_with(start));
     let name = expanded.unset.iter().find(begins_with)?;
     let message = format!(
-        "the variable {} is not set, so another path of the node would be mounted; set it in {}, or write `${{{name}:-}}` if \
-         it may be empty",
+        "variable {} is not set, so an unintended host path would be mounted; set it in {}, or write \
+         `${{{name}:-}}` if it may be empty",
         quote(name),
         quote(advised_file)
     );

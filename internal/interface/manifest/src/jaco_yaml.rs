@@ -84,7 +84,7 @@ pub fn read(node: &Node, diagnostics: &mut Diagnostics) -> Option<JacoFile> {
     let mut report = Report::new(diagnostics);
     report.ignore_extensions();
     if !matches!(node.value, crate::Value::Map(_)) {
-        report.invalid(&root, "jaco.yaml must be a mapping that names a `deployment`");
+        report.invalid(&root, "jaco.yaml must be a mapping with a `deployment` key");
         return None;
     }
     let mut file = JacoFile::default();
@@ -116,7 +116,7 @@ pub fn read(node: &Node, diagnostics: &mut Diagnostics) -> Option<JacoFile> {
         }
     }
     if !has_name {
-        report.invalid(&root, "`deployment` is missing: name the deployment");
+        report.invalid(&root, "`deployment` is required; set it to the deployment name");
     }
     file.acme_email = email.and_then(|field| acme_email(&mut report, &field, acme));
     file.routes = routes.map(|field| routes::read(&mut report, &field, acme)).unwrap_or_default();
@@ -154,7 +154,7 @@ fn switch(report: &mut Report<'_>, field: &Field<'_>) -> Option<bool> {
 fn acme_email(report: &mut Report<'_>, field: &Field<'_>, acme: bool) -> Option<String> {
     let address = read::text(report, field)?;
     if acme && !jaco_types::is_email_address(&address) {
-        report.wrong_type(field, "an e-mail address such as ops@example.org");
+        report.wrong_type(field, "an email address such as ops@example.org");
         return None;
     }
     Some(address)

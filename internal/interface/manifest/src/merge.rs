@@ -73,8 +73,7 @@ fn general(base: Node, over: Node, path: &mut Vec<String>, diagnostics: &mut Dia
         }
         (value @ (Value::List(_) | Value::Map(_)), Value::Scalar(_) | Value::List(_) | Value::Map(_)) => {
             let place = format!("{}:{}", base.at.file, base.at.line);
-            let message =
-                format!("{over_kind} cannot be merged over {base_kind} ({place}); `!override` would replace it");
+            let message = format!("cannot merge {over_kind} over {base_kind} ({place}); use `!override` to replace it");
             let error = Diagnostic::new(Severity::Error, ErrorCode::ValidationFailed, message);
             diagnostics.push(error.at(&over_at).field(path.join(".")));
             Node { value, at: base.at, tag: MergeTag::None }

@@ -224,7 +224,7 @@ impl<'a> Parts<'a> {
             }
         }
         if !has_services {
-            report.invalid(root, "the compose file has no services");
+            report.invalid(root, "the compose file defines no services");
         }
         parts
     }
@@ -236,7 +236,7 @@ impl<'a> Parts<'a> {
         if let Some(name) = &self.name
             && (deployment.is_none() || name.node.as_str() != deployment)
         {
-            report.note("top.name", name, "`name` has no effect: the deployment is named in jaco.yaml");
+            report.note("top.name", name, "`name` has no effect, because jaco.yaml sets the deployment name");
         }
     }
 
@@ -245,7 +245,7 @@ impl<'a> Parts<'a> {
         for overrides in &jaco.services {
             let Some(placed) = self.drafts.get_mut(&overrides.name) else {
                 let hint = report.hint(overrides.name.as_str(), self.drafts.keys().map(ServiceName::as_str));
-                let message = format!("the compose file has no service `{}`{hint}", overrides.name);
+                let message = format!("service `{}` is not defined in the compose file{hint}", overrides.name);
                 report.error(ErrorCode::UnknownService, &overrides.spot, message);
                 continue;
             };
@@ -264,14 +264,15 @@ impl<'a> Parts<'a> {
                     report.note(
                         "replicas.global",
                         &placed.draft.spot,
-                        "the count of the compose file has no effect: `placement: global` runs one replica on each \
-                         node",
+                        "the replica count in the compose file has no effect, because `placement: global` runs one \
+                         replica on each node",
                     );
                 }
             }
             placed.keep_client_address = overrides.keep_client_address;
             if placed.keep_client_address && placed.draft.ports.is_empty() {
-                let text = "`keep_client_address` has no effect without `ports`; a route passes the address in X-Forwarded-For";
+                let text = "`keep_client_address` has no effect without `ports`; routes pass the client IP address \
+                            in X-Forwarded-For";
                 report.note("keep_client_address.no_ports", &overrides.spot, text);
             }
             if let Some(replicas) = overrides.replicas {
@@ -302,7 +303,7 @@ impl<'a> Parts<'a> {
                 }
             } else if let (Some(spot), false) = (&draft.network_mode, draft.networks.is_empty()) {
                 report.set_service(Some(name.as_str()));
-                report.invalid(spot, "the service has both `network_mode` and `networks`; remove one of them");
+                report.invalid(spot, "`network_mode` and `networks` are mutually exclusive; remove one of them");
                 report.set_service(None);
             }
             for (network, spot) in &draft.networks {
@@ -337,7 +338,7 @@ impl<'a> Parts<'a> {
                 report.note(
                     "restart.awaited",
                     &spot,
-                    format!("`{name}` is restarted only after a failure, since this service waits for its end"),
+                    format!("`{name}` is restarted only on failure, because this service waits for it to complete"),
                 );
             }
         }

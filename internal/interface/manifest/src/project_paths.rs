@@ -96,8 +96,9 @@ pub fn check_count(paths: usize) -> Result<(), UserError> {
     if paths <= MAX_PATHS {
         return Ok(());
     }
-    let text =
-        format!("the project mounts {paths} paths and the limit is {MAX_PATHS}; mount their directories instead");
+    let text = format!(
+        "the project mounts {paths} paths, but the limit is {MAX_PATHS}; mount their parent directories instead"
+    );
     Err(UserError::new(ErrorCode::RequestTooLarge, text).with("limit", MAX_PATHS))
 }
 
@@ -112,7 +113,7 @@ pub fn bind(
     let mut volumes = BTreeMap::new();
     for path in paths {
         let found = found.get(&path).ok_or_else(|| {
-            refused(ErrorCode::ProjectFileInvalid, &path, "the client has not sent it; upgrade `jaco`")
+            refused(ErrorCode::ProjectFileInvalid, &path, "the client did not upload this path; upgrade `jaco`")
         })?;
         let Some(project) = project_volume(&path, found, existing)? else { continue };
         let (seed, choice) = match found {
@@ -125,7 +126,11 @@ pub fn bind(
         };
         let key = volume_key(&path)?;
         if spec.volumes.insert(key.clone(), VolumeSpec { project: Some(project), ..VolumeSpec::default() }).is_some() {
-            return Err(refused(ErrorCode::NameConflict, &path, &format!("another volume is named {key}; rename it")));
+            return Err(refused(
+                ErrorCode::NameConflict,
+                &path,
+                &format!("another volume is already named {key}; rename that volume"),
+            ));
         }
         volumes.insert(path, (key, seed, choice));
     }
@@ -179,7 +184,8 @@ fn project_volume(path: &str, found: &Found, existing: &Existing<'_>) -> Result<
     };
     let choose = |why: &str| {
         let text = format!(
-            "{why}; apply once with `--copy-data {path}` to take this machine's content along, or with `--empty-data {path}` to start empty"
+            "{why}; apply once with `--copy-data {path}` to upload the local content, or with `--empty-data {path}` \
+             to start with an empty volume"
         );
         Err(refused(ErrorCode::DataChoiceNeeded, path, &text))
     };
@@ -188,7 +194,7 @@ fn project_volume(path: &str, found: &Found, existing: &Existing<'_>) -> Result<
         (Found::CopiedData(_), _) if has_started => Err(refused(
             ErrorCode::Conflict,
             path,
-            "its volume is in use already; apply without --copy-data, or replace the data with `jaco volume restore`",
+            "the volume is already in use; apply without --copy-data, or replace the data with `jaco volume restore`",
         )),
         (Found::CopiedData(blob), _) => new(true, Some(blob.clone())),
         (Found::EmptiedData, _) => new(true, None),
@@ -200,9 +206,10 @@ fn project_volume(path: &str, found: &Found, existing: &Existing<'_>) -> Result<
         (Found::LiveData(why), None) => choose(why),
         (Found::Seed(_) | Found::Nothing, None) => {
             match existing.started.iter().find(|outer| below(path, outer).is_some()) {
-                Some(outer) => {
-                    choose(&format!("it becomes a volume of its own, which hides what the volume of {outer} has there"))
-                }
+                Some(outer) => choose(&format!(
+                    "it would become a separate volume and hide the data that the volume for {outer} has at this \
+                     path"
+                )),
                 None => new(false, None),
             }
         }

@@ -102,7 +102,7 @@ impl Silence {
         if self.subject == AlertSilence::ALL {
             "All alerts".to_owned()
         } else {
-            format!("Alerts of {}", one_line(&self.subject))
+            format!("Alerts for {}", one_line(&self.subject))
         }
     }
 }
@@ -117,7 +117,7 @@ impl AlertList {
         }
         let mut text = match screen {
             Some(screen) if self.targets.is_empty() => {
-                screen.wrap("Alerts have no target yet: jaco alert add --help\n")
+                screen.wrap("No alert targets. To add one, see: jaco alert add --help\n")
             }
             Some(screen) => table.fit(screen),
             None => table.render(),
@@ -126,11 +126,11 @@ impl AlertList {
             text += &marked(true, &format!("{name}: {failure}"), screen);
         }
         if !self.alerts.is_empty() {
-            text += "\nOpen alerts:\n";
+            text += "\nFiring alerts:\n";
         }
         for OpenAlert { what, since, told, silenced, .. } in &self.alerts {
             let silenced = if *silenced { "; silenced" } else { "" };
-            text += &marked(true, &format!("{what} (since {since}; told: {}{silenced})", listed(told)), screen);
+            text += &marked(true, &format!("{what} (since {since}; notified: {}{silenced})", listed(told)), screen);
         }
         if !self.silences.is_empty() {
             text += "\nSilences:\n";
@@ -160,20 +160,20 @@ impl Printable for AlertList {
 pub fn added(target: v1::AlertTarget) -> Sentence {
     let target = AlertTarget::from(target);
     let text =
-        format!("Added the target {0} at {1}.\nTry it: jaco alert test {0}", target.name, one_line(&target.host));
+        format!("Added alert target {0} at {1}.\nTo test it: jaco alert test {0}", target.name, one_line(&target.host));
     Sentence::new(text, &target.name, &target)
 }
 
 pub fn removed(name: String) -> Sentence {
     let facts = RemovedTarget { name };
-    Sentence::new(format!("Removed the target {}.", facts.name), &facts.name, &facts)
+    Sentence::new(format!("Removed alert target {}.", facts.name), &facts.name, &facts)
 }
 
 pub fn silenced(silence: v1::AlertSilence) -> Sentence {
     let silence = Silence::from(silence);
     let text = match &silence.until {
         Some(until) => format!("{} are silenced until {until}.", silence.covered()),
-        None => format!("The silence of {} has ended.", one_line(&silence.subject)),
+        None => format!("Removed the silence for {}.", one_line(&silence.subject)),
     };
     Sentence::new(text, &silence.subject, &silence)
 }
@@ -190,7 +190,7 @@ pub fn tested(v1::TestAlertsResponse { failures, hostname }: v1::TestAlertsRespo
 pub fn test_failure(tested: &v1::TestAlertsResponse) -> Option<UserError> {
     let failed = tested.failures.iter().filter(|(_, failure)| !failure.is_empty());
     let reasons = Vec::from_iter(failed.map(|(name, failure)| format!("{name} ({failure})")));
-    let text = format!("the test from {} has not reached {}", tested.hostname, reasons.join(", "));
+    let text = format!("the test message from {} was not delivered to {}", tested.hostname, reasons.join(", "));
     (!reasons.is_empty()).then(|| UserError::new(ErrorCode::AlertNotDelivered, text))
 }
 

@@ -22,11 +22,12 @@ impl Invalidated {
     /// Returns a one-line summary.
     pub fn text(&self) -> String {
         let operators = match self.client_certificates.as_slice() {
-            [] => "no client certificate".to_owned(),
+            [] => "no client certificates".to_owned(),
             names => format!("the client certificates of {}", names.join(", ")),
         };
         format!(
-            "with the present certificate authority end: {} unused join tokens, {operators}, and every context, CA file and fingerprint that operators have of it",
+            "a CA rotation invalidates {} unused join tokens, {operators}, and every context, CA file and \
+             fingerprint that operators have for the old CA",
             self.join_tokens
         )
     }
@@ -50,7 +51,9 @@ impl RotatedCa {
 impl Printable for RotatedCa {
     fn table(&self) -> String {
         format!(
-            "New certificate authority: {}\n{}\nThe nodes take it over by themselves; `jaco cluster status` shows which one is waited for.\nNote: {}.\nFor a new client certificate revoke the operator's token, then `jaco token issue --certificate`. For a new join token: `jaco node issue-join-token`.\n",
+            "New certificate authority: {}\n{}\nThe nodes switch to it automatically; `jaco cluster status` shows \
+             which nodes are still pending.\nNote: {}.\nFor a new client certificate, revoke the operator's token \
+             and run `jaco token issue --certificate`. For a new join token, run `jaco node issue-join-token`.\n",
             self.ca_fingerprint,
             self.ca_cert.trim_end(),
             self.invalidated.text()

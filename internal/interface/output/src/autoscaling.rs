@@ -48,9 +48,9 @@ impl Autoscaling {
     pub fn text(&self) -> String {
         let Autoscaling { replicas, min, max, .. } = self;
         let state = match replicas {
-            0 => "sleeps until a request comes".to_owned(),
+            0 => "is asleep (scaled to zero) until a request arrives".to_owned(),
             1 => "has 1 replica".to_owned(),
-            _ if replicas == max => format!("has {replicas} replicas, and can grow no more"),
+            _ if replicas == max => format!("has {replicas} replicas, its maximum"),
             _ => format!("has {replicas} replicas"),
         };
         let target = |(key, value): (&String, &u32)| match key.as_str() {
@@ -58,7 +58,7 @@ impl Autoscaling {
             _ => format!(", {key} {value}"),
         };
         let change = self.last_change.as_ref().map(|Scaled { from, to, reason, at_ms, .. }| {
-            format!("; from {from} to {to} at {}: {reason}", timestamp_seconds(*at_ms))
+            format!("; scaled from {from} to {to} at {}: {reason}", timestamp_seconds(*at_ms))
         });
         let targets = String::from_iter(self.targets.iter().map(target));
         format!("{state} (autoscale {min} to {max}{targets}){}", change.unwrap_or_default())

@@ -42,10 +42,11 @@ impl Printable for Restored {
         let Restored { data_dir, cluster_id, snapshot_index, hostname, configured_hostname } = self;
         let mut text = format!("Restored cluster {cluster_id} at index {snapshot_index} into {data_dir}.\n");
         if let Some(configured) = configured_hostname {
-            text +=
-                &format!("Set `hostname: {hostname}` in jacod.yaml before the first start: it says {configured}.\n");
+            text += &format!(
+                "Set `hostname: {hostname}` in jacod.yaml before the first start; it is currently {configured}.\n"
+            );
         }
-        text + "Next: sudo systemctl start jaco; then let the other nodes join anew.\n"
+        text + "Next: sudo systemctl start jaco; then join the other nodes again.\n"
     }
 
     fn quiet(&self) -> String {
@@ -70,7 +71,7 @@ impl Printable for Recovered {
             "Recovered cluster {cluster_id} at index {state_index} in {data_dir}: {hostname} is its only node.\n"
         );
         if !old_nodes.is_empty() {
-            text += &format!("Refused until they have joined anew: {}\n", old_nodes.join(", "));
+            text += &format!("These nodes are rejected until they join again: {}\n", old_nodes.join(", "));
         }
         text + "Next: sudo systemctl start jaco\n"
     }
@@ -88,7 +89,7 @@ pub struct RotatedKey {
 
 impl Printable for RotatedKey {
     fn table(&self) -> String {
-        format!("Everything is sealed with data key {}\n", self.epoch)
+        format!("All values are encrypted with data key {}\n", self.epoch)
     }
 
     fn quiet(&self) -> String {

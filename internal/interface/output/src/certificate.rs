@@ -123,7 +123,10 @@ impl Printable for List {
 
     fn on_screen(&self, screen: &Screen) -> String {
         if self.is_empty() {
-            return screen.wrap("No route has `tls: auto` or `tls: internal`, and no certificate was added.\n");
+            return screen.wrap(
+                "No certificates: no route uses `tls: auto` or `tls: internal`, and no custom certificate was \
+                 added.\n",
+            );
         }
         let mut table = Table::new(&["DOMAIN", "RESULT", "EXPIRES", "NEXT", "ISSUER"]);
         let time = |time: Option<Time>| or_dash(time.map(|time| time.relative_to(screen.now_ms)));
@@ -164,12 +167,14 @@ impl Printable for Changed {
         let domains = self.domains.join(", ");
         match self.action {
             Action::Added => format!(
-                "Added the certificate of {domains}.\n`jaco certificate list` shows whether a route uses it. JACO does not renew it.\n"
+                "Added the certificate for {domains}.\n`jaco certificate list` shows whether a route uses it. JACO \
+                 does not renew it.\n"
             ),
             Action::Removed => format!(
-                "Removed the certificate of {domains}.\nUntil they have another, its routes are served in plain HTTP.\n"
+                "Removed the certificate for {domains}.\nIts routes are served over plain HTTP until they have \
+                 another certificate.\n"
             ),
-            Action::Retried => format!("{domains} is tried again. The result: jaco certificate list\n"),
+            Action::Retried => format!("Retrying {domains}. To see the result: jaco certificate list\n"),
         }
     }
 
@@ -188,8 +193,9 @@ pub struct Root {
 impl Root {
     pub fn advice(&self) -> String {
         format!(
-            "This root is valid only for {} and the names below.\nInstall it on each client. On Debian and Ubuntu:\n  \
-             jaco certificate authority -q > /usr/local/share/ca-certificates/jaco.crt\n  update-ca-certificates",
+            "This root certificate is valid only for {}, including subdomains.\nInstall it on each client. On \
+             Debian and Ubuntu:\n  jaco certificate authority -q > /usr/local/share/ca-certificates/jaco.crt\n  \
+             update-ca-certificates",
             self.domains.join(", ")
         )
     }

@@ -89,9 +89,10 @@ impl Cluster {
     fn authority(&self) -> String {
         match (self.authority_changing, self.authority_waits_for.as_slice()) {
             (false, _) => String::new(),
-            (true, []) => "Certificate authority: is being replaced\n".to_owned(),
+            (true, []) => "Certificate authority: rotation in progress\n".to_owned(),
             (true, nodes) => format!(
-                "Certificate authority: is being replaced, and waits for {}\n  to go on without, and have them join anew:\n  jaco cluster rotate-ca --drop-old --yes\n",
+                "Certificate authority: rotation is waiting for {}\n  to continue without these nodes, which must \
+                 then join again:\n  jaco cluster rotate-ca --drop-old --yes\n",
                 nodes.join(", ")
             ),
         }
@@ -132,8 +133,8 @@ fn suffrage(value: i32) -> Result<&'static str, UserError> {
 impl Printable for Cluster {
     fn table(&self) -> String {
         if !self.initialized {
-            return "Status:    uninitialized\n\nThis node belongs to no cluster yet. Make one with it:\n  sudo jaco \
-                    cluster init\nor have it join one, with the line that `jaco node issue-join-token` prints on a \
+            return "Status:    uninitialized\n\nThis node is not in a cluster yet. To create one:\n  sudo jaco \
+                    cluster init\nTo join one, run the command that `jaco node issue-join-token` prints on a \
                     member.\n"
                 .to_owned();
         }
@@ -149,8 +150,8 @@ impl Printable for Cluster {
         let store = StoreUsage { bytes: self.store_bytes, quota: self.store_quota_bytes };
         let warning = if store.is_nearly_full() {
             format!(
-                "Warning:   the store is nearly full: {store}. At 100 % applying is refused: delete deployments that are not needed any more, or \
-                 raise store_quota in jacod.yaml\n"
+                "Warning:   the cluster state is near its quota: {store}. At 100 %, applies are rejected; delete \
+                 unused deployments, or raise store_quota in jacod.yaml\n"
             )
         } else {
             String::new()

@@ -45,17 +45,16 @@ impl Connection {
         let advice = match (tried, allowed) {
             (ConnectionResult::Unspecified, _) => wire.not_tried,
             (ConnectionResult::Answered, true) => String::new(),
-            (ConnectionResult::Refused, true) => {
-                "The network works. Nothing listens on that port, or only on 127.0.0.1.\n\
-                 Containers use the port inside: of `ports: [8080:80]`, that is 80."
-                    .to_owned()
-            }
+            (ConnectionResult::Refused, true) => "The network works, but nothing listens on that port, or only on \
+                                                  127.0.0.1.\nContainers connect to the container port: for `ports: \
+                                                  [8080:80]`, that is 80."
+                .to_owned(),
             (ConnectionResult::NoAnswer, true) => format!("Run `jaco doctor` on {} and on {}.", from.host, to.host),
             (ConnectionResult::NoAnswer, false) => {
-                "Give both a common network; for two deployments: `jaco network create`.".to_owned()
+                "Attach both to a common network. For two deployments, use `jaco network create`.".to_owned()
             }
             (ConnectionResult::Answered | ConnectionResult::Refused, false) => {
-                format!("The isolation does not hold. Run `jaco doctor` on {}.", from.host)
+                format!("Network isolation is not enforced. Run `jaco doctor` on {}.", from.host)
             }
         };
         Connection {

@@ -100,7 +100,7 @@ impl Summary {
     pub fn all_details(&self) -> String {
         let mut others = self.status_details.clone();
         if let [Some(reason), Some(service), Some(nodes)] = ["reason", "service", "nodes"].map(|key| others.get(key)) {
-            return format!("{reason}: no node takes a replica of {service}. {nodes}");
+            return format!("{reason}: no node can run a replica of {service}. {nodes}");
         }
         if others.get("reason").is_some_and(|reason| reason == jaco_types::ErrorCode::DataMissing.as_str()) {
             return self.details();
@@ -212,9 +212,9 @@ impl TryFrom<v1::GetDeploymentResponse> for Detail {
     type Error = UserError;
 
     fn try_from(wire: v1::GetDeploymentResponse) -> Result<Self, UserError> {
-        let deployment = wire
-            .deployment
-            .ok_or_else(|| UserError::internal("the daemon's answer is not whole", "no deployment in GetDeployment"))?;
+        let deployment = wire.deployment.ok_or_else(|| {
+            UserError::internal("the daemon's response is incomplete", "no deployment in GetDeployment")
+        })?;
         let summary = Summary::try_from(deployment)?;
         let service = |service: v1::Service| Service {
             name: service.name,

@@ -13,8 +13,7 @@ use crate::text::one_line;
 use crate::wrap::wrap_with_indent;
 
 /// The details that contain process output, each with its heading.
-const OUTPUTS: [(&str, &str); 2] =
-    [("health_output", "its health check printed:"), ("last_log", "the last lines of its log:")];
+const OUTPUTS: [(&str, &str); 2] = [("health_output", "health check output:"), ("last_log", "last log lines:")];
 
 /// The number of trailing output lines to show.
 const MAX_LINES: usize = 10;

@@ -65,12 +65,15 @@ fn row(image: ClusterImage) -> (ImageFacts, [String; 5]) {
 fn image_note(image: &ClusterImage) -> Option<(bool, String)> {
     let name = &image.image;
     if image.is_only_in_cluster && image.copies.is_empty() {
-        return Some((true, format!("no node that answers has {name} {}", short(&image.digest))));
+        return Some((true, format!("no responding node has {name} {}", short(&image.digest))));
     }
     if !image.moved_to.is_empty() {
-        return Some((false, format!("{name} has moved to {}; `jaco apply --pull` takes it", short(&image.moved_to))));
+        return Some((
+            false,
+            format!("the tag {name} now points to {}; run `jaco apply --pull` to update", short(&image.moved_to)),
+        ));
     }
-    (!image.lookup_error.is_empty()).then(|| (false, format!("{name} was not looked up: {}", image.lookup_error)))
+    (!image.lookup_error.is_empty()).then(|| (false, format!("cannot resolve {name}: {}", image.lookup_error)))
 }
 
 fn node_note(node: &ImageStore) -> Option<(bool, String)> {
@@ -87,12 +90,12 @@ pub fn pruned(PruneImagesResponse { nodes, tags }: &PruneImagesResponse, dry_run
     let has_removed =
         !tags.is_empty() || nodes.iter().any(|node| !node.names.is_empty() || node.blobs > 0 || node.cache_bytes > 0);
     let note = match (dry_run, has_removed) {
-        (true, _) => "nothing was removed; `-o json` has the names",
-        (false, true) => "all this was removed",
+        (true, _) => "dry run: nothing was removed; `-o json` lists the names",
+        (false, true) => "everything listed was removed",
         (false, false) => "nothing was removed",
     };
     let headings = ["NODE", "ENGINE_NAMES", "BLOBS", "SIZE", "BUILD_CACHE"];
-    let of_tags = (!tags.is_empty()).then(|| (false, format!("pushed, and used by no revision: {}", listed(tags))));
+    let of_tags = (!tags.is_empty()).then(|| (false, format!("pushed but not used by any revision: {}", listed(tags))));
     let facts = |nodes| ImagePrune { dry_run, nodes, tags: tags.clone() };
     Listing::new(facts, headings, nodes.iter().map(row))
         .with_notes(of_tags.into_iter().chain([(false, note.to_owned())]))

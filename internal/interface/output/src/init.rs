@@ -31,8 +31,9 @@ impl Initialized {
             self.cluster_id, self.operator_token, self.recovery_key, self.cluster_name, self.ca_fingerprint
         );
         text += &format!(
-            "\nSave the operator token and the recovery key now: neither is shown again. The token lets an operator \
-             in{in_advice}from elsewhere (identity bootstrap); without the recovery key no backup can be restored.\n"
+            "\nSave the operator token and the recovery key now; they are not shown again. The token gives an \
+             operator remote{in_advice}access (identity bootstrap). Backups cannot be restored without the recovery \
+             key.\n"
         );
         if let Some(path) = &self.context_file {
             text += &format!("Context for remote use: {} (jaco context import)\n", path.display());

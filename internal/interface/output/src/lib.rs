@@ -61,7 +61,8 @@ fn newer_daemon(unknown: &Unknown) -> UserError {
     UserError::new(
         ErrorCode::VersionIncompatible,
         format!(
-            "the daemon answered with something newer than this client: {unknown}; use the client of the daemon's version"
+            "the daemon's response is newer than this client supports: {unknown}; use a client with the same \
+             version as the daemon"
         ),
     )
 }

@@ -46,8 +46,8 @@ fn sentence(ending: v1::LastEnding) -> String {
     let time = timestamp_seconds(ending.at_ms);
     // The container was still up at that time. It was stopped later, or has recovered.
     let Some(code) = ending.exit_code else { return format!("{} at {time}", reason(ending)) };
-    let advice = if code == 0 { "; if it is to run only once, write `restart: \"no\"`" } else { "" };
-    format!("it last ended at {time}: {} (exit {code}){advice}", reason(ending))
+    let advice = if code == 0 { "; to run it only once, set `restart: \"no\"`" } else { "" };
+    format!("last exited at {time}: {} (exit {code}){advice}", reason(ending))
 }
 
 fn reason(ending: v1::LastEnding) -> &'static str {

@@ -88,7 +88,8 @@ impl List {
             let hosts = listed(network.subnets.iter().map(|subnet| &subnet.host));
             table.row([network.name.clone(), network.kind().to_owned(), network.services.len().to_string(), hosts]);
         }
-        let pool = format!("\nPool {}: {} of {} blocks in use.\n", self.pool, self.used_blocks, self.total_blocks);
+        let pool =
+            format!("\nAddress pool {}: {} of {} blocks in use.\n", self.pool, self.used_blocks, self.total_blocks);
         table.text(screen) + &wrapped(&pool, screen)
     }
 }
@@ -144,10 +145,11 @@ impl Printable for Changed {
     fn table(&self) -> String {
         let name = &self.network;
         if !self.exists {
-            return format!("Network {name} is removed.\n");
+            return format!("Removed network {name}.\n");
         }
         format!(
-            "Network {name} is created. Compose files declare it like this:\n\nnetworks:\n  {name}:\n    external: true\n"
+            "Created network {name}. Declare it in a compose file like this:\n\nnetworks:\n  {name}:\n    external: \
+             true\n"
         )
     }
 

@@ -97,7 +97,8 @@ impl Printable for JoinToken {
         let peer = self.peer_addrs.first().map_or("<host:port of a member>", String::as_str);
         let sudo = if self.needs_sudo { "sudo " } else { "" };
         let text = format!(
-            "Run this as root on the joining machine; it works once, until {}:\n  {sudo}jaco node join --peer={peer} --token={}\n",
+            "Run this as root on the joining machine. The token can be used once, until {}:\n  {sudo}jaco node join \
+             --peer={peer} --token={}\n",
             self.expires_at, self.token
         );
         match &self.ca_cert {
@@ -228,11 +229,13 @@ impl Printable for Drained {
         } else if self.staying.is_empty() {
             "Draining"
         } else {
-            "Partly drained"
+            "Partially drained"
         };
         let staying = self.staying.iter().map(|(id, reason)| format!("  {id} stays: {reason}\n"));
         let left: String = staying
-            .chain(self.kept_volumes.iter().map(|volume| format!("  volume {volume} stays, with its data\n")))
+            .chain(
+                self.kept_volumes.iter().map(|volume| format!("  volume {volume} stays on the node, with its data\n")),
+            )
             .collect();
         format!("{doing} node {}\n{}{left}", self.hostname, moved(&self.migrated, &self.dropped))
     }
@@ -251,7 +254,7 @@ pub struct Uncordoned {
 
 impl Printable for Uncordoned {
     fn table(&self) -> String {
-        format!("Node {} takes replicas again\n", self.hostname)
+        format!("Node {} accepts new replicas again\n", self.hostname)
     }
 
     fn quiet(&self) -> String {

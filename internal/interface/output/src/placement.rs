@@ -11,16 +11,16 @@ pub fn explanation(answer: ExplainResponse) -> Sentence {
     let ExplainResponse { replica_id, host, reasons, others, autoscaling } = answer;
     let autoscaling = autoscaling.map(Autoscaling::from);
     let head = host.as_ref().map_or_else(
-        || format!("{replica_id} has no node."),
+        || format!("{replica_id} is not scheduled on any node."),
         |host| format!("{replica_id} is on {host}. {}", reasons.join(" ")),
     );
     let mut text = one_line(&head) + "\n";
     text.extend(autoscaling.as_ref().map(|scaled| one_line(&format!("Its service {}.", scaled.text())) + "\n"));
     text += "\n";
     for NodeVerdict { hostname, reason, remedy } in &others {
-        text += &one_line(&format!("{hostname}: {}", reason.as_deref().unwrap_or("could take it")));
+        text += &one_line(&format!("{hostname}: {}", reason.as_deref().unwrap_or("eligible")));
         text += "\n";
-        text.extend(remedy.as_ref().map(|remedy| format!("  to make it fit: {}\n", one_line(remedy))));
+        text.extend(remedy.as_ref().map(|remedy| format!("  to make it eligible: {}\n", one_line(remedy))));
     }
     let fit = |NodeVerdict { hostname, reason, remedy }| NodeFit { hostname, fits: reason.is_none(), reason, remedy };
     let facts = Placement { replica_id, host, reasons, nodes: others.into_iter().map(fit).collect(), autoscaling };

@@ -29,6 +29,6 @@ impl Preview {
 
     /// Returns the line shown in `status`.
     pub(crate) fn sentence(&self, name: &str) -> String {
-        format!("{name} {}is deleted at {}", if self.asleep { "sleeps, and " } else { "" }, self.expires_at)
+        format!("{name} {}will be deleted at {}", if self.asleep { "is asleep, and " } else { "" }, self.expires_at)
     }
 }

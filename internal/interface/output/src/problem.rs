@@ -61,7 +61,7 @@ pub fn text(problems: &[Problem], screen: Option<&Screen>) -> String {
         let effects = Vec::from_iter(problems.iter().filter(|problem| problem.cause == root_id));
         let named = if screen.is_some() { MAX_EFFECTS.min(effects.len()) } else { effects.len() };
         for effect in effects.iter().take(named) {
-            text += &hanging(&one_line(&format!("  so {}", effect.what)), 4, screen);
+            text += &hanging(&one_line(&format!("  symptom: {}", effect.what)), 4, screen);
         }
         if effects.len() > named {
             text += &format!("  and {} more\n", effects.len() - named);

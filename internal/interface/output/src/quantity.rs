@@ -31,8 +31,8 @@ const fn flow(name: &'static str, label: &'static str, title: &'static str) -> Q
 
 /// All metrics, in dashboard order.
 pub static QUANTITIES: [Quantity; 11] = [
-    rate("requests_per_second", "answers", "Requests"),
-    rate("errors_per_second", "5xx", "Answers with 5xx"),
+    rate("requests_per_second", "reqs", "Requests"),
+    rate("errors_per_second", "5xx", "5xx responses"),
     Quantity {
         name: "latency_seconds",
         label: "latency",
@@ -44,14 +44,14 @@ pub static QUANTITIES: [Quantity; 11] = [
     Quantity {
         name: "processors",
         label: "cpu",
-        title: "Processors",
+        title: "CPU",
         is_main: true,
         figure: |processors| format!("{processors:.2}"),
         least_top: 0.05,
     },
     size("memory_bytes", "memory", "Memory"),
     size("disk_bytes", "disk", "Disk"),
-    size("engine_disk_bytes", "engine", "Engine's disk"),
+    size("engine_disk_bytes", "docker", "Docker disk"),
     flow("received_per_second", "net in", "Received"),
     flow("sent_per_second", "net out", "Sent"),
     flow("read_per_second", "read", "Read"),

@@ -71,7 +71,7 @@ impl Pull {
     pub fn text(&self) -> String {
         // Docker lists the layers only after it has fetched the manifest.
         if self.layers_total == 0 {
-            return "asking for the layers".to_owned();
+            return "fetching the image manifest".to_owned();
         }
         let layers = format!("layers {}/{}", self.layers_done, self.layers_total);
         if self.bytes_total == 0 {

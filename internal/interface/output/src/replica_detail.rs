@@ -157,11 +157,15 @@ impl Detail {
             ("Ports", self.ports.join(", ")),
             (
                 "Revision",
-                format!("{}{}", self.revision, if self.spec_current { "" } else { " (container of an older one)" }),
+                format!(
+                    "{}{}",
+                    self.revision,
+                    if self.spec_current { "" } else { " (container is from an older revision)" }
+                ),
             ),
             ("Container", self.container_id.clone().unwrap_or_default()),
             ("Restarts", self.restart_count.to_string()),
-            ("Last mishap", self.mishaps.text.clone()),
+            ("Last failure", self.mishaps.text.clone()),
             ("Started at", self.started_at.clone().unwrap_or_default()),
             ("Last health at", self.last_health_at.clone().unwrap_or_default()),
             ("Last attempt at", self.last_attempt_at.clone().unwrap_or_default()),

@@ -108,7 +108,7 @@ impl Printable for Backups {
 
     fn on_screen(&self, screen: &Screen) -> String {
         if self.backups.is_empty() {
-            return screen.wrap("There is no backup yet: jaco backup now\n");
+            return screen.wrap("No backups yet. To create one: jaco backup now\n");
         }
         self.rows(screen.now_ms).fit(screen)
     }
@@ -194,20 +194,20 @@ impl RestorePlan {
         let mut texts = Vec::new();
         let is_in_place = self.second.is_empty();
         if is_in_place && let Some(oldest) = self.volumes.iter().map(|volume| volume.saved_at_ms).min() {
-            texts.push(format!("What was written since is lost: up to {}.", since(oldest, now_ms)));
+            texts.push(format!("Data written since the backup will be lost: up to {}.", since(oldest, now_ms)));
         }
         if self.volumes.iter().any(|volume| volume.replaces_content) {
             let content = if self.discards_content {
-                "is deleted"
+                "will be deleted"
             } else {
-                "is kept for 7 days; `jaco volume restore VOLUME --undo` brings it back"
+                "will be kept for 7 days; `jaco volume restore VOLUME --undo` restores it"
             };
             texts.push(format!(
-                "The services stop after the download, while the data is put in place. The present content {content}."
+                "After the download, the services stop while the data is put in place. The current content {content}."
             ));
         }
         if self.volumes.is_empty() && self.unmet.is_empty() && self.second.is_empty() {
-            texts.push("No volume is missing.".to_owned());
+            texts.push("No volumes are missing.".to_owned());
         }
         let table = if self.volumes.is_empty() || self.from_copies { String::new() } else { table.text(screen) };
         let unmet = String::from_iter(self.unmet.iter().map(|text| marked(true, text, screen)));
@@ -275,11 +275,14 @@ impl ClusterPlan {
         }
         let ClusterPlan { cluster_name, hostname, .. } = self;
         let mut texts = vec![format!(
-            "This machine becomes {hostname}, the only node of the cluster {cluster_name}. Each service starts once its data is back, \
-             and its jobs run again. Backups pause until `jaco backup resume`."
+            "This machine will become {hostname}, the only node of cluster {cluster_name}. Each service starts once \
+             its data is restored, and its jobs resume. Backups stay paused until you run `jaco backup resume`."
         )];
         if !self.is_whole {
-            texts.push("The backup lacks an image or project files; apply their project again afterwards.".to_owned());
+            texts.push(
+                "The backup is missing an image or project files; apply the affected project again afterwards."
+                    .to_owned(),
+            );
         }
         texts.extend(self.warning.clone());
         table.text(screen) + &paragraphs(&texts, screen)
@@ -325,19 +328,19 @@ impl Printable for RestoredCluster {
     fn table(&self) -> String {
         let mut steps = Vec::new();
         if let Some(configured) = &self.configured_hostname {
-            steps.push(format!("set `hostname: {}` in jacod.yaml: it says {configured}", self.hostname));
+            steps.push(format!("set `hostname: {}` in jacod.yaml; it is currently {configured}", self.hostname));
         }
         if !self.is_started {
             steps.push("sudo systemctl start jaco".to_owned());
         }
-        steps.push("let further nodes join".to_owned());
+        steps.push("join the other nodes".to_owned());
         if self.volumes.is_none() {
             steps.push(self.fetch_command.clone());
         }
-        steps.push("jaco backup resume, unless this is a trial".to_owned());
+        steps.push("jaco backup resume, unless this is a restore test".to_owned());
         let steps = String::from_iter(steps.iter().map(|step| format!("  {step}\n")));
         let volumes = paragraphs(self.volumes.iter().flatten(), None);
-        format!("Restored the store and the images on {}.\n{volumes}Next:\n{steps}", self.hostname)
+        format!("Restored the cluster state and images on {}.\n{volumes}Next:\n{steps}", self.hostname)
     }
 
     fn quiet(&self) -> String {

@@ -152,7 +152,8 @@ impl TaskPolicy {
         let within = age(Duration::from_millis(self.keep_within_ms));
         let freeze = duration(Duration::from_millis(self.freeze_limit_ms));
         format!(
-            "all of {within}, {keep_daily} daily, {keep_weekly} weekly, {keep_monthly} monthly; freeze limit {freeze}"
+            "all within {within}, {keep_daily} daily, {keep_weekly} weekly, {keep_monthly} monthly; freeze limit \
+             {freeze}"
         )
     }
 }
@@ -180,7 +181,7 @@ impl RepositoryStatus {
 
     fn text(&self, screen: Option<&Screen>, now_ms: u64) -> String {
         if self.tasks.is_empty() && self.volumes.is_empty() {
-            return wrapped("There are no backups in a repository. `jaco backup init` begins them.\n", screen);
+            return wrapped("No backup repository is configured. Run `jaco backup init` to set one up.\n", screen);
         }
         let mut head = Vec::new();
         if let Some(repository) = &self.repository {
@@ -188,7 +189,7 @@ impl RepositoryStatus {
             head.push(format!("Repository: {repository}{node}"));
         }
         let usual = self.tasks.iter().find(|task| task.task == "store").and_then(|task| task.policy.as_ref());
-        head.extend(usual.map(|policy| format!("Keeps:      {}", policy.text())));
+        head.extend(usual.map(|policy| format!("Retention:  {}", policy.text())));
         let mut tasks = Table::new(&["TASK", "SCHEDULE", "LAST", "RESULT", "NEXT"]);
         for task in &self.tasks {
             tasks.row(task.row(now_ms));

@@ -107,13 +107,13 @@ impl From<v1::SandboxList> for SandboxList {
 impl Printable for Sandbox {
     fn table(&self) -> String {
         if !self.reason.is_empty() {
-            return format!("Sandbox {} has ended: {}.\n", self.id, self.reason);
+            return format!("Sandbox {} has stopped: {}.\n", self.id, self.reason);
         }
         let mut text =
             format!("Sandbox {} runs on {} until {}.\n", self.id, self.host, timestamp_seconds(self.expires_at_ms));
         if let Some(url) = &self.url {
             let token = self.url_token.as_ref().map(|token| format!("/?jaco_token={token}")).unwrap_or_default();
-            text += &format!("Its ports: {url}{token}\n");
+            text += &format!("Port URLs: {url}{token}\n");
         }
         text
     }
@@ -154,9 +154,10 @@ impl SandboxList {
         }
         let templates = templates.text(screen);
         match (self.sandboxes.is_empty(), self.templates.is_empty()) {
-            (true, true) => {
-                wrapped("No templates that you may see. `sandboxes.templates` in jaco.yaml has them.\n", screen)
-            }
+            (true, true) => wrapped(
+                "No sandbox templates are visible to you. Define them under `sandboxes.templates` in jaco.yaml.\n",
+                screen,
+            ),
             (true, false) => wrapped("No sandboxes. `jaco sandbox create` starts one.\n\n", screen) + &templates,
             (false, true) => sandboxes,
             (false, false) => format!("{sandboxes}\n{templates}"),

@@ -213,7 +213,7 @@ impl Status {
 
     fn sections(&self, screen: &Screen) -> String {
         if self.is_empty() {
-            return screen.wrap("Nothing is deployed yet: jaco apply compose.yml\n");
+            return screen.wrap("Nothing is deployed yet. To deploy: jaco apply compose.yml\n");
         }
         let mut deployments = Table::new(&["DEPLOYMENT", "STATUS", "READY", "REVISION"]);
         for row in self.deployments_by_urgency() {

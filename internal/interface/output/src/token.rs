@@ -38,11 +38,11 @@ impl Printable for Issued {
     fn table(&self) -> String {
         let text = format!("Token for {} (save this; not recoverable): {}\n", self.identity, self.token);
         let certificate = self.certificate_dir.as_ref().map(|directory| {
-            format!("Client certificate in {}: client.crt, client.key, ca.crt\n", directory.display())
+            format!("Wrote the client certificate to {}: client.crt, client.key, ca.crt\n", directory.display())
         });
         let context = self.context_file.as_ref().map(|path| {
             let path = path.display();
-            format!("Context in {path}; on the operator's machine: jaco context import {path}\n")
+            format!("Wrote the context to {path}; on the operator's machine, run: jaco context import {path}\n")
         });
         text + &certificate.unwrap_or_default() + &context.unwrap_or_default()
     }

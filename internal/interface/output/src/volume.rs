@@ -23,7 +23,7 @@ fn divergence(volume: &Volume) -> Option<Divergence> {
 /// Describes the writes that exist only in a diverged copy, and how to access them.
 pub fn diverged_note(volume: &Volume) -> Option<String> {
     let (name, host) = (name(volume), one_line(&volume.host));
-    Some(format!("{name} of {host} has {}; {}", divergence(volume)?, Divergence::advice(&name, &host)))
+    Some(format!("{name} on {host} has {}; {}", divergence(volume)?, Divergence::advice(&name, &host)))
 }
 
 pub fn list(all: &ListVolumesResponse) -> Listing {
@@ -38,10 +38,10 @@ pub fn list(all: &ListVolumesResponse) -> Listing {
         all.missing.iter().map(|volume| VolumeFacts { state: "missing".to_owned(), ..facts(volume) }).collect();
     let note = |volume: &Volume| {
         let users = if volume.services.is_empty() { "no service".to_owned() } else { listed(&volume.services) };
-        (true, format!("{} of {} is missing; it is used by {users}", name(volume), one_line(&volume.host)))
+        (true, format!("{} is missing on {}; it is used by {users}", name(volume), one_line(&volume.host)))
     };
     let path_note = |path: &Volume| {
-        (false, format!("The path {} of {} is used by {}.", name(path), one_line(&path.host), listed(&path.services)))
+        (false, format!("Host path {} on {} is used by {}.", name(path), one_line(&path.host), listed(&path.services)))
     };
     Listing::new(
         |mut volumes: Vec<VolumeFacts>| Volumes { replaced: volumes.split_off(all.volumes.len()), volumes, missing },
@@ -60,7 +60,7 @@ pub fn list(all: &ListVolumesResponse) -> Listing {
 /// Formats what `volume prune` removed, or would remove.
 pub fn pruned(volumes: &[&Volume], dry_run: bool) -> Sentence {
     let line = |volume: &&Volume| {
-        let size = volume.bytes.map_or_else(|| "size not known yet".to_owned(), size_text);
+        let size = volume.bytes.map_or_else(|| "size unknown".to_owned(), size_text);
         format!("\n  {} on {}, {size}", name(volume), one_line(&volume.host))
     };
     let mut text = match (volumes.is_empty(), dry_run) {
@@ -71,7 +71,8 @@ pub fn pruned(volumes: &[&Volume], dry_run: bool) -> Sentence {
     .to_owned();
     text.extend(volumes.iter().map(line));
     if volumes.iter().any(|volume| volume.is_anonymous && volume.replaced_at_ms == 0) {
-        text += "\nIf a rollback or scaling brings back a replica that had one, it starts empty.";
+        text += "\nIf a rollback or scale-up brings back a replica that used one of these anonymous volumes, it \
+                 starts empty.";
     }
     let names = Vec::from_iter(volumes.iter().map(|volume| name(volume))).join("\n");
     Sentence::new(text, names, &Pruned { volumes: volumes.iter().map(|volume| facts(volume)).collect(), dry_run })
@@ -101,7 +102,7 @@ pub fn detail(volume: &Volume) -> Sentence {
     let mut text = lines.map(|(label, value)| format!("{label:<11}{}", one_line(value))).join("\n");
     text.extend(diverged_note(volume).map(|note| format!("\n{note}")));
     if !kept_files.is_empty() {
-        text += "\nChanged by a container, so not updated from the project:";
+        text += "\nModified by a container, and therefore not updated from the project:";
         text.extend(kept_files.iter().map(|file| format!("\n  {}", one_line(file))));
     }
     Sentence::new(text, name(volume), &facts(volume))
@@ -137,10 +138,11 @@ fn facts(volume: &Volume) -> VolumeFacts {
 pub fn plan(paths: &[(String, String)]) -> String {
     const WIDEST_COLUMN: usize = 30;
     let width = paths.iter().map(|(path, _)| path.len()).max().unwrap_or_default().min(WIDEST_COLUMN);
-    let mut text = "Paths of the project:".to_owned();
+    let mut text = "Project paths:".to_owned();
     text.extend(paths.iter().map(|(path, becomes)| format!("\n  {:<width$}  {}", one_line(path), one_line(becomes))));
     if paths.iter().any(|(_, becomes)| becomes.starts_with("seeded")) {
-        text += "\nA seeded volume starts with your files, and binds its replicas to their node.\nIf nothing writes there, `:ro` frees them.";
+        text += "\nA seeded volume is initialized from your files, and ties its replicas to their node.\nIf nothing \
+                 writes to it, add `:ro` so that they can run on any node.";
     }
     text
 }

@@ -43,7 +43,7 @@ impl Branch {
         let names = listed.split(|byte| *byte == 0).filter(|name| !name.is_empty());
         let tracked = BTreeSet::from_iter(names.map(|name| folders.root.join(OsStr::from_bytes(name))));
         if !tracked.iter().any(|file| file.starts_with(&folders.base)) {
-            return Err(io::Error::other("it tracks no file there"));
+            return Err(io::Error::other("no file in the project directory is tracked"));
         }
         // Do not resolve symlinks, because the branch may have replaced an allowed path with one.
         let current = Path::new(".").canonicalize()?;

@@ -81,12 +81,14 @@ impl Listing {
                 return Ok(false);
             }
             if path.to_str().is_none() {
-                return Err(io::Error::other("its name is not UTF-8"));
+                return Err(io::Error::other("the file name is not valid UTF-8"));
             }
             entries.append(&mut excluded);
             entries.push((name, metadata.clone()));
             if entries.len() >= MAX_CONTEXT_ENTRIES {
-                return Err(io::Error::other(format!("the context has {MAX_CONTEXT_ENTRIES} files or more")));
+                return Err(io::Error::other(format!(
+                    "the build context must have fewer than {MAX_CONTEXT_ENTRIES} files"
+                )));
             }
             Ok(true)
         })?;
@@ -123,7 +125,7 @@ fn content(path: &Path, metadata: &Metadata, digests: &mut Digests) -> io::Resul
     }
     if metadata.is_symlink() {
         let target = path.read_link()?.into_os_string().into_string();
-        return target.map(ContextContent::Link).map_err(|_| io::Error::other("its target is not UTF-8"));
+        return target.map(ContextContent::Link).map_err(|_| io::Error::other("the link target is not valid UTF-8"));
     }
     Ok(ContextContent::File { bytes: metadata.len(), digest: digests.of(path, metadata)? })
 }

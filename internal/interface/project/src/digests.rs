@@ -76,7 +76,7 @@ fn hash(path: &Path, listed: &Version) -> io::Result<[u8; 32]> {
     let file = File::open(path)?;
     let digest = jaco_fs::sha256(&file)?.digest();
     if version(&file.metadata()?) != *listed {
-        return Err(io::Error::other("it changed while it was read"));
+        return Err(io::Error::other("the file changed while it was being read"));
     }
     Ok(digest)
 }

@@ -22,7 +22,7 @@ impl DockerIgnore {
         let lines = text.trim_start_matches('\u{feff}').lines().enumerate();
         let lines = lines.filter(|(_, line)| !line.starts_with('#') && !line.trim().is_empty());
         let rule = |(index, line): (usize, &str)| {
-            Rule::parse(line.trim()).ok_or_else(|| format!("line {}: {line:?} is no valid pattern", index + 1))
+            Rule::parse(line.trim()).ok_or_else(|| format!("line {}: {line:?} is not a valid pattern", index + 1))
         };
         lines.map(rule).collect::<Result<_, _>>().map(DockerIgnore)
     }

@@ -12,17 +12,18 @@ pub(crate) enum ProjectError {
     #[error("{path}: {problem}")]
     Invalid { path: String, problem: Problem },
     /// A flag refers to a directory that does not become a volume.
-    #[error("no service writes to a directory {given}; name it as the compose file does")]
+    #[error("no service mounts {given} as a writable directory; use the path as written in the compose file")]
     NoSuchVolume { given: String },
-    #[error("{path} has both {first} and {second}")]
+    #[error("{path}: {first} and {second} are mutually exclusive")]
     TwoChoices { path: String, first: &'static str, second: &'static str },
     #[error(
-        "{key}: secrets and configs together may have {}; mount large files under `volumes` with `:ro`",
+        "{key}: the total size of secrets and configs exceeds the limit of {}; mount large files under `volumes` \
+         with `:ro`",
         size_text(MAX_SECRET_BYTES as u64)
     )]
     SecretsTooLarge { key: String },
     #[error(
-        "the project's files have {} and the limit is {} MiB; the largest are {largest}; exclude some in \
+        "the project files total {}, which exceeds the limit of {} MiB (largest: {largest}); exclude files in \
          .jacoignore, or raise --files-limit",
         size_text(*.bytes),
         .limit_bytes >> 20
@@ -31,10 +32,11 @@ pub(crate) enum ProjectError {
     /// The compose file parser found a key that prevents the service from being built.
     #[error("{obstacle}")]
     Unbuildable { obstacle: String },
-    #[error("the secrets of a build together may have {}", size_text(MAX_SECRET_BYTES as u64))]
+    #[error("the total size of a build's secrets exceeds the limit of {}", size_text(MAX_SECRET_BYTES as u64))]
     BuildSecretsTooLarge,
     #[error(
-        "the context {path} has {} and the limit is {} GiB; the largest are {largest}; exclude some in .dockerignore",
+        "build context {path} is {}, which exceeds the limit of {} GiB (largest: {largest}); exclude files in \
+         .dockerignore",
         size_text(*.bytes),
         MAX_CONTEXT_BYTES >> 30
     )]
@@ -46,35 +48,35 @@ pub(crate) enum ProjectError {
 pub(crate) enum Problem {
     #[error(transparent)]
     Unreadable(#[from] io::Error),
-    #[error("it does not exist; create the file, or the directory if it is one")]
+    #[error("no such file or directory; create it")]
     Missing,
-    #[error("{} is outside of the project {}; --allow-outside sends it", .absolute.display(), .root.display())]
+    #[error("{} is outside the project {}; pass --allow-outside to upload it", .absolute.display(), .root.display())]
     Outside { absolute: PathBuf, root: PathBuf },
-    #[error("a preview does not get this file; write one for previews as {own_path}")]
+    #[error("previews do not receive this file; create a version for previews at {own_path}")]
     WithheldFromPreview { own_path: String },
-    #[error("git does not track it, so a preview does not get it; `git add` it, or pass --allow-untracked PATH")]
+    #[error("previews do not receive files that Git does not track; `git add` it, or pass --allow-untracked PATH")]
     NotOfBranch,
-    #[error("it is not copied while {0}")]
+    #[error("cannot copy the directory while {0}")]
     InUse(InUse),
-    #[error("the variable {0} is not set; write it into .env, or pass `-e {0}`")]
+    #[error("variable {0} is not set; set it in .env, or pass `-e {0}`")]
     UnsetVariable(String),
     #[error("a secret or config must be a regular file")]
     SecretIsNoFile,
-    #[error("a build cannot use this kind of secret")]
+    #[error("a build cannot use this type of secret")]
     SecretNotForBuilds,
-    #[error("it must be a regular file")]
+    #[error("not a regular file")]
     NoFile,
-    #[error("it has more than {}", size_text(*.limit_bytes))]
+    #[error("the file exceeds the limit of {}", size_text(*.limit_bytes))]
     TooLarge { limit_bytes: u64 },
-    #[error("the context of a build must be a directory")]
+    #[error("the build context must be a directory")]
     ContextIsNoDirectory,
-    #[error("{0}; .dockerignore excludes what the build does not need")]
+    #[error("{0}; use .dockerignore to exclude files that the build does not need")]
     UnreadableContext(io::Error),
 }
 
 /// A running local container may be writing to a directory.
 #[derive(Debug, thiserror::Error)]
-#[error("the running container {container} mounts it (`docker compose stop` stops it)")]
+#[error("the running container {container} mounts it (stop the container with `docker compose stop`)")]
 pub(crate) struct InUse {
     pub(crate) container: String,
 }
@@ -84,12 +86,12 @@ pub(crate) struct InUse {
 pub(crate) enum LiveData {
     #[error("it cannot be read ({0})")]
     Unreadable(io::Error),
-    #[error("git ignores it")]
+    #[error("Git ignores it")]
     Ignored,
     /// For example, a database next to its configuration file.
-    #[error("git ignores most of it ({largest}; name what is no data in .jacoignore)")]
+    #[error("Git ignores most of it ({largest}; list files that are not data in .jacoignore)")]
     MostlyIgnored { largest: String },
-    #[error("it has more than {} MiB ({largest})", .limit_bytes >> 20)]
+    #[error("it is larger than {} MiB ({largest})", .limit_bytes >> 20)]
     TooLarge { limit_bytes: u64, largest: String },
     #[error(transparent)]
     InUse(InUse),

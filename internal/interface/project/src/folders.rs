@@ -76,9 +76,12 @@ impl<'a> Folders<'a> {
         let left_out = self.left_out.take();
         let name = |path: &PathBuf| path.strip_prefix(&self.base).unwrap_or(path).display().to_string();
         let names = Vec::from_iter(left_out.iter().take(NAMED_FILES).map(name)).join(", ");
-        let more = if left_out.len() > NAMED_FILES { ", and more" } else { "" };
+        let more = if left_out.len() > NAMED_FILES { ", and others" } else { "" };
         (!left_out.is_empty()).then(|| {
-            format!("a preview does not get what git does not track: {names}{more}; --allow-untracked PATH sends it")
+            format!(
+                "previews do not receive files that Git does not track: {names}{more}; pass --allow-untracked PATH \
+                 to upload one"
+            )
         })
     }
 

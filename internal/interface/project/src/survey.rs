@@ -168,7 +168,7 @@ impl Surveyor<'_> {
 
     fn list(&mut self, absolute: &Path) -> std::io::Result<Tree> {
         if self.excluded.matches(absolute, absolute.is_dir()) {
-            return Err(std::io::Error::other(".jacoignore excludes it"));
+            return Err(std::io::Error::other("the path is excluded by .jacoignore"));
         }
         Tree::list(absolute, &self.volumes, |path, is_directory| {
             path.ends_with(".git")

@@ -96,7 +96,7 @@ impl Tree {
             }
             entries.push((path.to_owned(), metadata.clone()));
             if entries.len() > MAX_ENTRIES {
-                Err(io::Error::other(format!("there are more than {MAX_ENTRIES} files")))
+                Err(io::Error::other(format!("the directory exceeds the limit of {MAX_ENTRIES} files")))
             } else {
                 Ok(true)
             }
@@ -148,7 +148,7 @@ fn kind_of(path: &Path, metadata: &Metadata, boundary: Option<&Path>) -> io::Res
     let refused = |text: &str| Err(io::Error::other(format!("{text}, or exclude it in .jacoignore")));
     match metadata.file_type() {
         _ if path.file_name().is_some_and(|name| name.to_str().is_none()) => {
-            refused("its name is not UTF-8; rename it")
+            refused("the file name is not valid UTF-8; rename it")
         }
         kind if kind.is_dir() => Ok(EntryKind::Directory),
         kind if kind.is_file() => Ok(EntryKind::File),
@@ -156,11 +156,11 @@ fn kind_of(path: &Path, metadata: &Metadata, boundary: Option<&Path>) -> io::Res
             let target = path.read_link()?;
             let resolved = path.canonicalize().unwrap_or_else(|_| lexical(&path.with_file_name(&target)));
             if boundary.is_some_and(|boundary| !resolved.starts_with(boundary)) {
-                return refused("the link leaves the project; pass --allow-outside to send it as a link");
+                return refused("the symlink points outside the project; pass --allow-outside to upload it as a link");
             }
             Ok(EntryKind::Link(target.into()))
         }
-        _ => refused("a socket, a pipe or a device cannot be sent; remove it"),
+        _ => refused("cannot upload a socket, pipe or device; remove it"),
     }
 }
 
@@ -191,7 +191,7 @@ fn add(packer: &mut Packer<impl Write>, path: &Path, entry: &Entry, listed: &Met
     if version(&file.metadata()?) == version(listed) {
         Ok(())
     } else {
-        Err(io::Error::other("it changed while it was read; stop the program that writes it"))
+        Err(io::Error::other("the file changed while it was being read; stop the process that writes to it"))
     }
 }
 

@@ -64,7 +64,9 @@ pub(super) async fn blob(shared: &Arc<Shared>, digest: &str, headers: &HeaderMap
         .header(DIGEST_HEADER, digest.to_string());
     let mut range = 0..size;
     if let Some(asked) = headers.get(header::RANGE) {
-        let outside = || Refusal::new(StatusCode::RANGE_NOT_SATISFIABLE, "SIZE_INVALID", "the blob has no such range");
+        let outside = || {
+            Refusal::new(StatusCode::RANGE_NOT_SATISFIABLE, "SIZE_INVALID", "the requested range is outside the blob")
+        };
         range = asked.to_str().ok().and_then(|asked| parse_range(asked, size)).ok_or_else(outside)?;
         let sent = format!("bytes {}-{}/{size}", range.start, range.end - 1);
         response = response.status(StatusCode::PARTIAL_CONTENT).header(header::CONTENT_RANGE, sent);

@@ -48,7 +48,7 @@ pub(super) async fn manifest(shared: &Shared, reference: &str, request: Request<
     if let Some(blob) =
         manifest.blobs().chain(manifest.children()).find(|blob| disk.size(blob.digest) != Some(blob.size))
     {
-        let text = format!("{} with {} bytes was not pushed", blob.digest, blob.size);
+        let text = format!("blob {} ({} bytes) was not pushed", blob.digest, blob.size);
         return Err(Refusal::new(StatusCode::BAD_REQUEST, "MANIFEST_BLOB_UNKNOWN", text));
     }
     let size = bytes.len() as u64;
@@ -71,7 +71,7 @@ pub(super) async fn begin(shared: &Shared, request: Request<Incoming>) -> Answer
         return created(&blobs, digest);
     }
     if shared.state().uploads.len() >= MOST_UPLOADS {
-        return Err(Refusal::new(StatusCode::TOO_MANY_REQUESTS, "TOOMANYREQUESTS", "too many uploads are open"));
+        return Err(Refusal::new(StatusCode::TOO_MANY_REQUESTS, "TOOMANYREQUESTS", "too many uploads in progress"));
     }
     let writer = images.on_disk(|disk| disk.writer(0)).await.map_err(|error| shared.failed(error))?;
     if let Some(digest) = digest_in(request.uri(), "digest") {
@@ -84,7 +84,7 @@ pub(super) async fn begin(shared: &Shared, request: Request<Incoming>) -> Answer
 /// Handles a subsequent request of an upload. A request that fails midway aborts the upload.
 pub(super) async fn go_on(shared: &Shared, id: &str, request: Request<Incoming>) -> Answer {
     let blobs = repository_path(request.uri(), "/blobs/") + "/blobs";
-    let unknown = || Refusal::new(StatusCode::NOT_FOUND, "BLOB_UPLOAD_UNKNOWN", "no such upload is open");
+    let unknown = || Refusal::new(StatusCode::NOT_FOUND, "BLOB_UPLOAD_UNKNOWN", "no such upload in progress");
     let writer = shared.state().uploads.remove(id).ok_or_else(unknown)?;
     let start = |range: &http::HeaderValue| range.to_str().ok()?.split_once('-')?.0.parse::<u64>().ok();
     if request.headers().get(header::CONTENT_RANGE).is_some_and(|range| start(range) != Some(writer.written())) {
@@ -98,7 +98,11 @@ pub(super) async fn go_on(shared: &Shared, id: &str, request: Request<Incoming>)
         }
         (Method::GET, _) => keep_open(shared, &blobs, (id, writer), StatusCode::NO_CONTENT),
         (Method::DELETE, _) => empty(Response::builder().status(StatusCode::NO_CONTENT)),
-        _ => Err(Refusal::new(StatusCode::BAD_REQUEST, "BLOB_UPLOAD_INVALID", "an upload ends with PUT and a digest")),
+        _ => Err(Refusal::new(
+            StatusCode::BAD_REQUEST,
+            "BLOB_UPLOAD_INVALID",
+            "an upload must end with a PUT request that has a digest",
+        )),
     }
 }
 

@@ -59,7 +59,7 @@ impl Shared {
         // Compare digests, so that the comparison's timing reveals nothing about the password.
         let sent = headers.get(header::AUTHORIZATION).map(|sent| Digest::of(sent.as_bytes()));
         if sent != Some(Digest::of(expected.as_bytes())) {
-            return Err(Refusal::new(StatusCode::UNAUTHORIZED, "UNAUTHORIZED", "this registry is for jacod alone"));
+            return Err(Refusal::new(StatusCode::UNAUTHORIZED, "UNAUTHORIZED", "only jacod may use this registry"));
         }
         Ok(())
     }

@@ -25,8 +25,8 @@ impl ServiceBuild {
                 fingerprints.insert(name.clone(), fingerprint);
             } else if let Some(AdditionalContext::Service(_)) = self.build.additional_contexts.get(name) {
                 let text = format!(
-                    "the build of {} needs `service:{base}`, which is not built. That service needs `build` and an active \
-                     profile; if it has `image` too, add `pull_policy: build`",
+                    "the build of {} depends on `service:{base}`, which is not built; that service needs a `build` \
+                     section and an active profile, and `pull_policy: build` if it also sets `image`",
                     self.service
                 );
                 return Err(UserError::new(ErrorCode::ValidationFailed, text).with("service", &self.service));
@@ -49,7 +49,7 @@ pub(super) fn take_in_order(
         let mut bases = BTreeMap::new();
         if request.build || !build.is_optional {
             if !has_named_contexts && !build.additional_contexts.is_empty() {
-                let text = "a node does not know `additional_contexts`: upgrade every node first";
+                let text = "some nodes do not support `additional_contexts`; upgrade all nodes first";
                 return Err(UserError::new(ErrorCode::VersionIncompatible, text).with("service", name));
             }
             let input = request.builds.get(name.as_str()).filter(|_| has_named_contexts);
@@ -68,7 +68,10 @@ pub(super) fn take_in_order(
         let waits = |base: &String| waiting.iter().any(|other| other.service.as_str() == base);
         let Some(next) = waiting.iter().position(|build| !build.bases.values().any(waits)) else {
             let services = Vec::from_iter(waiting.iter().map(|build| build.service.as_str())).join(", ");
-            let text = format!("the builds of {services} wait for each other's images; remove one of these references");
+            let text = format!(
+                "the builds of {services} have a circular dependency on each other's images; remove one of the \
+                 references"
+            );
             return Err(UserError::new(ErrorCode::ValidationFailed, text).with("services", services));
         };
         ordered.push(waiting.remove(next));
@@ -82,6 +85,6 @@ pub fn check_names<'a>(mut names: impl ExactSizeIterator<Item = &'a String>) -> 
     if names.len() <= limit && names.all(|name| BuildSpec::is_context_name(name)) {
         return Ok(());
     }
-    let text = format!("a build may use at most {limit} images of other services, each by a valid name");
+    let text = format!("a build can use at most {limit} images from other services, and each must have a valid name");
     Err(UserError::new(ErrorCode::ValidationFailed, text))
 }

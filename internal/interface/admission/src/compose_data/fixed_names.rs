@@ -62,10 +62,10 @@ pub(crate) fn follow_fixed_names(view: &View, spec: &mut DeploymentSpec, limit: 
         }
         if !is_active(&other) && view.copies_of(&other).all(|copy| copy.deployment != spec.name) {
             let maker = view.copies_of(&other).map(|copy| &copy.deployment).find(|maker| limit.allows(maker));
-            let maker = maker.map_or_else(|| "that made it".to_owned(), ToString::to_string);
+            let maker = maker.map_or_else(|| "that created it".to_owned(), ToString::to_string);
             remarks.push(super::warning(format!(
-                "the services get the cluster's volume {name}, and not docker compose's volume {name}. It has \
-                 compose's data only if the deployment {maker} was applied with `--copy-compose-data`"
+                "the services mount the cluster's volume {name}, not the Docker Compose volume {name}. It contains \
+                 the Compose data only if the deployment {maker} was applied with `--copy-compose-data`"
             )));
         }
         *name = other;

@@ -55,13 +55,16 @@ impl RunningImages {
         };
         for (tag, answer) in lookups {
             let Some(Running { hosts, has_data }) = self.0.get(tag) else { continue };
-            let keeps = format!("{tag} keeps the image that docker compose has run");
+            let keeps = format!("{tag} stays on the image that it ran under Docker Compose");
             match (Vec::from_iter(hosts.keys()).as_slice(), &mut *answer) {
                 ([digest], Ok(found)) if found.digest == **digest => {}
                 // The architectures of the newer image are the best estimate.
                 ([digest], Ok(found)) => {
                     found.digest.clone_from(digest);
-                    remark(Severity::Note, format!("{keeps}; `jaco apply --pull` takes the registry's"));
+                    remark(
+                        Severity::Note,
+                        format!("{keeps}; run `jaco apply --pull` to use the current registry image"),
+                    );
                 }
                 // Each node may have built its own image.
                 ([_], Err(_)) if !has_data => {}
@@ -72,16 +75,17 @@ impl RunningImages {
                 ([], _) => remark(
                     Severity::Warning,
                     format!(
-                        "JACO cannot tell which image of {tag} docker compose has run, so a newer one may start on the \
-                         copy of its data. If that is a database, name its version in the tag"
+                        "cannot determine which image Docker Compose ran for {tag}, so a newer one may start on the \
+                         copied data. If this is a database, specify its version in the tag"
                     ),
                 ),
                 (_, _) => {
                     let several = Vec::from_iter(hosts.iter().map(|(digest, host)| format!("{digest} on {host}")));
                     let several = several.join(" and ");
                     let text = format!(
-                        "docker compose runs different images of {tag} on several nodes: {several}. Write the one \
-                         that fits the data as `image: {tag}@DIGEST`, or apply with `--pull` to take the registry's"
+                        "Docker Compose runs different images for {tag} on different nodes: {several}. Specify the \
+                         one that matches the data as `image: {tag}@DIGEST`, or apply with `--pull` to use the \
+                         current registry image"
                     );
                     return Err(UserError::new(ErrorCode::DataChoiceNeeded, text));
                 }

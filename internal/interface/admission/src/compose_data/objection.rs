@@ -10,7 +10,8 @@ use jaco_types::{DeploymentName, DeploymentSpec, Hostname, RevisionCounter, Volu
 use super::missed::{has_data, has_rival, is_by_name, is_with_project};
 use super::{fixed_names, projects};
 
-const WITHOUT_NAME: &str = "Without its `name:` it is a volume of its own, which starts empty unless compose has made one for this project under the same key";
+const WITHOUT_NAME: &str = "If you remove its `name:`, it becomes a separate volume, which starts empty unless \
+                            Compose created one with the same key for this project";
 
 /// Returns the cluster's existing data for a volume, which its service would start on regardless of what is copied.
 fn own_data<'v>(view: &'v View, spec: &DeploymentSpec, found: &ComposeVolume, name: &str) -> Vec<&'v VolumeCopy> {
@@ -50,8 +51,8 @@ pub(super) fn with_projects(volumes: &[ComposeVolume]) -> String {
     for volume in volumes {
         by_project.entry(&volume.project).or_default().push(volume.clone());
     }
-    let named = by_project.iter().map(|(project, own)| format!("{} for the project {project}", described(own)));
-    let rest = (by_project.len() > MAX_PROJECTS).then(|| "and those of further projects".to_owned());
+    let named = by_project.iter().map(|(project, own)| format!("{} in project {project}", described(own)));
+    let rest = (by_project.len() > MAX_PROJECTS).then(|| "and volumes in other projects".to_owned());
     Vec::from_iter(named.take(MAX_PROJECTS).chain(rest)).join(", ")
 }
 
@@ -70,8 +71,8 @@ fn in_the_way(view: &View, spec: &DeploymentSpec, volumes: &[ComposeVolume]) -> 
         if let Some(other) = writers.iter().find(|other| view.active_spec(other).is_some()) {
             let name = described(std::slice::from_ref(volume));
             return format!(
-                "the deployment {other} has data in the place of {name}; to share that, declare the volume external. \
-                 {WITHOUT_NAME}"
+                "deployment {other} already has data in the volume that replaces {name}; to share that data, \
+                 declare the volume as external. {WITHOUT_NAME}"
             );
         }
     }
@@ -79,11 +80,12 @@ fn in_the_way(view: &View, spec: &DeploymentSpec, volumes: &[ComposeVolume]) -> 
     let commands = removals(view, spec, volumes);
     match volumes.iter().flat_map(|volume| other_writers(view, spec, volume)).next() {
         Some(other) => format!(
-            "the deleted deployment {other} has left data in the place of {names}; to go on with that, declare the volume \
-             external. If you need none of it, delete it with {commands}"
+            "the deleted deployment {other} left data in the volume that replaces {names}; to reuse that data, \
+             declare the volume as external. If you do not need it, delete it with {commands}"
         ),
         None => format!(
-            "the cluster has earlier data in the place of {names}; if you need none of it, delete it with {commands}"
+            "the cluster already has data from an earlier copy or deployment for {names}; if you do not need it, \
+             delete it with {commands}"
         ),
     }
 }
@@ -92,9 +94,9 @@ fn in_the_way(view: &View, spec: &DeploymentSpec, volumes: &[ComposeVolume]) -> 
 /// be left behind.
 fn whose(volumes: &[ComposeVolume], request: &v1::ApplyRequest) -> String {
     format!(
-        "docker compose has made {}. If that is another application, declare the volume external, or change its \
-         `name:`. If it is yours, {}: the name in `docker compose ls --all`, or if you are asked again, the earlier \
-         one above",
+        "Docker Compose created {}. If that project is another application, declare the volume as external or \
+         change its `name:`. If it is this application, {}. Use the name from `docker compose ls --all` or, if this \
+         error repeats, the earlier name shown above",
         with_projects(volumes),
         how_to_name(request)
     )
@@ -102,18 +104,18 @@ fn whose(volumes: &[ComposeVolume], request: &v1::ApplyRequest) -> String {
 
 pub(super) fn how_to_name(request: &v1::ApplyRequest) -> &'static str {
     if request.is_second {
-        "give the project's name with `-p NAME`"
+        "specify the project name with `-p NAME`"
     } else {
-        "give the project's name with `-e COMPOSE_PROJECT_NAME=NAME`"
+        "specify the project name with `-e COMPOSE_PROJECT_NAME=NAME`"
     }
 }
 
 /// Describes project volumes that match nothing in the spec, for example after a rename.
 pub(super) fn fit_nothing(left: &[ComposeVolume]) -> String {
     format!(
-        "docker compose has data of this project that no service would get: {}. To take it along, apply with \
-         `--copy-compose-data` and the services and volumes as compose knew them. A renamed key may stay, with the \
-         old volume's name as its `name:`",
+        "this project has Docker Compose data that no service would mount: {}. To migrate it, apply with \
+         `--copy-compose-data` and the service and volume names that Compose used. To keep a renamed volume key, \
+         set its `name:` to the old volume's name",
         described(left)
     )
 }
@@ -133,8 +135,8 @@ pub(super) fn objection(
     if let Some(names) = those(&|volume, _| fixed_names::is_shared(view, spec, &volume.name)).as_deref().map(described)
     {
         return Some(format!(
-            "another deployment has used compose's volume {names}, and would stay on it; to share it, declare it external and pin \
-             its services to that node. {WITHOUT_NAME}"
+            "another deployment has used the Compose volume {names} and would keep using it; to share the volume, \
+             declare it as external and pin its services to that node. {WITHOUT_NAME}"
         ));
     }
     let is_copied = |copy: &v1::VolumeOnNode| {
@@ -158,14 +160,14 @@ pub(super) fn objection(
             }
             let names = described(&those(&|volume, copy| !is_own(volume, copy))?);
             Some(format!(
-                "docker compose has data for these services: {names}. Stop its containers and apply with \
-                 `--copy-compose-data` to take that along, or apply with `--empty-compose-data` to start empty. \
-                 Neither changes compose's volumes"
+                "these services have existing Docker Compose data: {names}. To migrate it, stop the Compose \
+                 containers and apply with `--copy-compose-data`. To start with empty volumes, apply with \
+                 `--empty-compose-data`. Neither option modifies the Compose volumes"
             ))
         }
         ComposeData::Copy if volumes.is_empty() && (names_its_source || !has_data(view, spec)) => Some(format!(
-            "no node{} has a volume of the compose project {}; if compose knew it by another name, {}",
-            if request.compose_node.is_empty() { String::new() } else { format!(" called {}", request.compose_node) },
+            "no node{} has volumes of the Compose project {}; if the project had a different name in Compose, {}",
+            if request.compose_node.is_empty() { String::new() } else { format!(" named {}", request.compose_node) },
             projects.join(" or "),
             how_to_name(request)
         )),
@@ -175,15 +177,16 @@ pub(super) fn objection(
             }
             if let Some(names) = those(&|volume, _| has_rival(spec, volumes, volume)).as_deref().map(described) {
                 return Some(format!(
-                    "docker compose has this project on several nodes: {names}. Name the one whose data you mean with \
-                     `--compose-node NODE`"
+                    "this Docker Compose project exists on several nodes: {names}. Select the node to copy from \
+                     with `--compose-node NODE`"
                 ));
             }
             if let Some(names) = those(&|volume, _| volume.is_in_use).as_deref().map(described) {
                 let project = projects.iter().find(|name| volumes.iter().any(|volume| volume.project == **name));
                 let project = project.map_or("NAME", String::as_str);
                 return Some(format!(
-                    "containers run on {names}; run `docker compose -p {project} stop` first, and stop any others there"
+                    "running containers are using {names}; run `docker compose -p {project} stop` first, and stop \
+                     any other containers that use these volumes"
                 ));
             }
             // An earlier attempt may have copied from another node.
@@ -199,7 +202,7 @@ pub(super) fn objection(
                 return Some(in_the_way(meant));
             }
             let names = described(&those(&|_, copy| !request.dry_run && !is_copied(copy))?);
-            Some(format!("there is no copy of {names} yet; apply again"))
+            Some(format!("these volumes have not been copied yet: {names}; apply again"))
         }
     }
 }

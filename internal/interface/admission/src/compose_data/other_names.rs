@@ -32,11 +32,11 @@ impl Findings {
         if others.is_empty() || is_answered {
             return None;
         }
-        const EMPTY: &str = "To start empty, apply with `--empty-compose-data`";
+        const EMPTY: &str = "To start with empty volumes, apply with `--empty-compose-data`";
         if self.is_limited {
             return Some(format!(
-                "docker compose has run this project under another name than {}, and has data. Only an identity \
-                 without a limit can take that along. {EMPTY}",
+                "Docker Compose ran this project under a name other than {}, and it has data. A scoped token cannot \
+                 migrate that data; use an unscoped identity. {EMPTY}",
                 spec.name
             ));
         }
@@ -44,8 +44,8 @@ impl Findings {
         all.sort_by_key(|volume| (volume.name.clone(), volume.host().to_owned()));
         all.dedup_by_key(|volume| (volume.name.clone(), volume.host().to_owned()));
         Some(format!(
-            "docker compose has run this folder under another name. It has {}. To take a project's data along, stop its \
-             containers, {}, and add `--copy-compose-data`. {EMPTY}",
+            "Docker Compose ran this directory under another project name. Found {}. To migrate a project's data, \
+             stop its containers, {}, and add `--copy-compose-data`. {EMPTY}",
             with_projects(&all),
             how_to_name(request)
         ))
@@ -67,8 +67,8 @@ impl Findings {
 /// Returns the warning for an apply that starts empty although [similar](Findings::alike) volumes exist.
 pub(super) fn about_alike(volumes: &str, request: &v1::ApplyRequest) -> String {
     format!(
-        "docker compose has no data under this project's name, but {volumes}. If that is this project, {}, and add \
-         `--copy-compose-data`",
+        "found no Docker Compose data under this project's name, but found {volumes}. If that data belongs to this \
+         project, {}, and add `--copy-compose-data`",
         how_to_name(request)
     )
 }

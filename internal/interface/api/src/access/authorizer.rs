@@ -115,11 +115,11 @@ impl Authorizer {
         let rule = match calls::rule(path) {
             Some(rule) => rule,
             None if is_page => Rule::Read,
-            None => return Err(Status::unimplemented(format!("there is no call {path}"))),
+            None => return Err(Status::unimplemented(format!("unknown API method {path}"))),
         };
         self.judge_call(request, rule).map_err(|error| {
             let from = request.extensions().get::<TlsClient>().map(|client| client.address);
-            tracing::debug!(path, ?from, code = %error.code, "a call was refused");
+            tracing::debug!(path, ?from, code = %error.code, "rejected an API call");
             to_status(&error)
         })
     }
@@ -148,7 +148,7 @@ impl Authorizer {
         }
         let caller = self.caller_with(credentials)?;
         if credentials.are_of_expired_node() && rule != Rule::Node {
-            let text = "this node's certificate has expired: it may renew it, and nothing else";
+            let text = "the node certificate has expired and can only be used to request a new one";
             return Err(UserError::new(ErrorCode::PermissionDenied, text));
         }
         permit(rule, &caller)?;
@@ -215,7 +215,8 @@ impl Authorizer {
             // Not `no_leader`: the client would keep reopening the stream, only to have it closed immediately.
             return Err(UserError::new(
                 ErrorCode::QuorumLost,
-                "this node has lost its leader, so it cannot tell whether this identity is still good: the stream ends",
+                "closing the stream: this node lost contact with the leader and cannot verify that this identity is \
+                 still valid",
             ));
         }
         Ok(())

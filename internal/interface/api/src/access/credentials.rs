@@ -54,11 +54,15 @@ impl Credentials {
 
 fn socket(client: &SocketClient) -> Result<Credentials, UserError> {
     if let Some(limit) = client.over_limit {
-        let text = format!("this node already serves {limit} sessions; end some of them first");
+        let text =
+            format!("this node has reached its limit of {limit} control socket sessions; close some of them first");
         return Err(UserError::new(ErrorCode::RequestTooLarge, text).with("limit", limit).with("unit", "sessions"));
     }
     if !client.has_credentials {
-        return Err(UserError::new(ErrorCode::PermissionDenied, "the kernel does not say who is at the other end"));
+        return Err(UserError::new(
+            ErrorCode::PermissionDenied,
+            "cannot read the peer credentials of the control socket connection",
+        ));
     }
     Ok(Credentials::Socket)
 }
@@ -67,7 +71,10 @@ fn socket(client: &SocketClient) -> Result<Credentials, UserError> {
 fn bearer(headers: &HeaderMap) -> Result<Option<OperatorToken>, UserError> {
     let Some(value) = headers.get(header::AUTHORIZATION) else { return Ok(None) };
     let invalid = || {
-        UserError::new(ErrorCode::TokenInvalid, "the authorization is not of the form: Bearer <64 hexadecimal digits>")
+        UserError::new(
+            ErrorCode::TokenInvalid,
+            "invalid Authorization header; expected: Bearer <64 hexadecimal digits>",
+        )
     };
     let text = value.to_str().map_err(|_| invalid())?;
     let (scheme, token) = text.split_once(' ').ok_or_else(invalid)?;

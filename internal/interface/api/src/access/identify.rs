@@ -56,7 +56,7 @@ fn by_token(view: &View, tokens: &TokenIndex, hash: &TokenHash) -> Result<Caller
     }
     let token = tokens
         .find(view, hash)
-        .ok_or_else(|| UserError::new(ErrorCode::TokenInvalid, "the operator token is not one of this cluster's"))?;
+        .ok_or_else(|| UserError::new(ErrorCode::TokenInvalid, "the operator token is not valid for this cluster"))?;
     operator_of(token)
 }
 
@@ -81,7 +81,7 @@ fn by_certificate(view: &View, certificate: &RemoteIdentity, now_ms: u64) -> Res
 
 fn operator_with_key(view: &View, identity: &OperatorName, public_key: &str) -> Result<Caller, UserError> {
     let token = view.get::<Token>(identity.as_str()).ok_or_else(|| {
-        UserError::new(ErrorCode::TokenInvalid, format!("there is no identity {identity} in this cluster"))
+        UserError::new(ErrorCode::TokenInvalid, format!("identity {identity} does not exist in this cluster"))
             .with("identity", identity)
     })?;
     // Revoking a token also revokes all its certificates. In that case, the error names the token.
@@ -108,14 +108,14 @@ fn operator_of(token: &Token) -> Result<Caller, UserError> {
 
 fn expired(identity: &OperatorName) -> UserError {
     let text = format!(
-        "the client certificate of {identity} has expired; have a new one issued with \
-         `jaco token issue --certificate`"
+        "the client certificate for {identity} has expired; issue a new one with `jaco token issue --certificate`"
     );
     UserError::new(ErrorCode::TokenInvalid, text).with("identity", identity)
 }
 
 fn revoked(what: &str, identity: &OperatorName) -> UserError {
-    UserError::new(ErrorCode::TokenRevoked, format!("this {what} of {identity} was revoked")).with("identity", identity)
+    UserError::new(ErrorCode::TokenRevoked, format!("this {what} for {identity} has been revoked"))
+        .with("identity", identity)
 }
 
 /// Checks that the holder of a node certificate is a cluster member, according to this node's copy of the cluster
@@ -129,8 +129,8 @@ pub(crate) fn check_node(view: &View, node: NodeId, public_key: &str, incarnatio
         Standing::Unknown(reason) => (ErrorCode::NodeUnknown, reason),
         Standing::OtherIncarnation => (
             ErrorCode::ClusterIncarnationMismatch,
-            "the calling and the answering node belong to different incarnations of the cluster: the one from \
-             before the restore or recovery has to join anew",
+            "the calling and responding nodes belong to different incarnations of the cluster; the node from before \
+             the restore or recovery must rejoin",
         ),
     };
     Err(UserError::new(code, text).with("node_id", node))

@@ -96,8 +96,8 @@ impl Majority {
         let code = if self.is_cut_off() { ErrorCode::QuorumLost } else { ErrorCode::NoLeader };
         UserError::new(
             code,
-            "this node knows no leader, so it cannot tell whether this identity is still good: it shows its last \
-             state, and gives logs and all else only on its control socket",
+            "this node has no leader and cannot verify that this identity is still valid; it serves its last known \
+             state, but logs and all other requests are available only on its control socket",
         )
     }
 }

@@ -11,16 +11,16 @@ use crate::caller::{Caller, Identity};
 pub(super) fn permit(rule: Rule, caller: &Caller) -> Result<(), UserError> {
     match rule {
         Rule::Anyone => Ok(()),
-        Rule::Nobody => Err(denied("only the port for other nodes answers this call")),
+        Rule::Nobody => Err(denied("this call is served only on the node-to-node port")),
         Rule::Socket => match caller {
             Caller::Operator(Identity { local: true, .. }) => Ok(()),
             Caller::Operator(_) | Caller::Node(_) | Caller::Anonymous => {
-                Err(denied("this can be asked for on the node itself only, by its control socket"))
+                Err(denied("this call is allowed only on the control socket; run the command on the node itself"))
             }
         },
         Rule::Node => match caller {
             Caller::Node(_) => Ok(()),
-            Caller::Operator(_) | Caller::Anonymous => Err(denied("this is for members of the cluster only")),
+            Caller::Operator(_) | Caller::Anonymous => Err(denied("only cluster nodes can make this call")),
         },
         Rule::Read | Rule::WithLeader => permit_role(Role::Viewer, caller),
         Rule::ReadOwn | Rule::OwnWithLeader => permit_role(Role::Sandbox, caller),
@@ -36,16 +36,17 @@ pub(super) fn permit(rule: Rule, caller: &Caller) -> Result<(), UserError> {
 fn permit_role(needed: Role, caller: &Caller) -> Result<(), UserError> {
     match caller {
         Caller::Operator(identity) if identity.role.allows(needed) => Ok(()),
-        Caller::Operator(identity) => {
-            Err(denied(&format!("{} has the role {}, and this needs the role {needed}", identity.name, identity.role))
-                .with("identity", &identity.name)
-                .with("role", identity.role)
-                .with("needed", needed))
-        }
-        Caller::Node(_) => Err(denied("a node's certificate is no operator's: this needs a token")),
+        Caller::Operator(identity) => Err(denied(&format!(
+            "{} has the {} role, but this call requires the {needed} role",
+            identity.name, identity.role
+        ))
+        .with("identity", &identity.name)
+        .with("role", identity.role)
+        .with("needed", needed)),
+        Caller::Node(_) => Err(denied("a node certificate does not grant operator access; use an operator token")),
         Caller::Anonymous => Err(UserError::new(
             ErrorCode::TokenInvalid,
-            "an operator token is missing: give it with --token or JACO_TOKEN, or in the header `Authorization: Bearer`",
+            "missing operator token; pass it with --token or JACO_TOKEN, or in the `Authorization: Bearer` header",
         )),
     }
 }
@@ -65,7 +66,7 @@ pub(super) fn permit_limited(path: &str, caller: &Caller) -> Result<(), UserErro
     }
     let Caller::Operator(identity) = caller else { return Ok(()) };
     if identity.deployments.is_limited() && refuses_limited(path) {
-        return Err(identity.deployments.refusal(&identity.name, "this concerns the whole cluster"));
+        return Err(identity.deployments.refusal(&identity.name, "this call applies to the whole cluster"));
     }
     Ok(())
 }

@@ -32,7 +32,7 @@ impl Api {
                 .collect();
             async move {
                 if let Err(error) = logs.record(subject, lines).await {
-                    tracing::debug!(%error, "the output of a build is not stored");
+                    tracing::debug!(%error, "cannot store the build output");
                 }
                 stream::iter(events)
             }

@@ -60,7 +60,7 @@ async fn accept(
                 }
             }
             Err(error) if is_out_of_descriptors(&error) => {
-                tracing::warn!(%error, "no descriptors left for a connection to the control socket");
+                tracing::warn!(%error, "cannot accept a control socket connection: out of file descriptors");
                 tokio::time::sleep(OUT_OF_DESCRIPTORS).await;
             }
             Err(error) => return Err(error),

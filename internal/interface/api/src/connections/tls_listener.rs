@@ -124,7 +124,7 @@ async fn accept(listener: TcpListener, reception: Reception, stop: CancellationT
                 }
             }
             Err(error) if is_out_of_descriptors(&error) => {
-                tracing::warn!(%error, "no descriptors left for a connection");
+                tracing::warn!(%error, "cannot accept a connection: out of file descriptors");
                 tokio::time::sleep(OUT_OF_DESCRIPTORS).await;
             }
             // The client closed the connection before it was accepted.
@@ -138,13 +138,13 @@ impl Reception {
     /// Performs the TLS handshake and takes a permit for the connection.
     async fn receive(self, stream: TcpStream, address: IpAddr, handshake: ConnectionPermit) {
         if let Err(error) = stream.set_nodelay(true) {
-            tracing::debug!(%address, %error, "a connection was gone before its handshake");
+            tracing::debug!(%address, %error, "connection closed before the TLS handshake");
             return;
         }
         let accepted = tokio::select! {
             accepted = self.acceptor.accept(stream) => accepted,
             () = handshake.end.cancelled() => {
-                tracing::debug!(%address, "a handshake was given up: there are too many, and it was the oldest");
+                tracing::debug!(%address, "too many concurrent TLS handshakes; aborted the oldest");
                 return;
             }
         };
@@ -152,13 +152,13 @@ impl Reception {
         let stream = match accepted {
             Ok(stream) => stream,
             Err(error) => {
-                tracing::debug!(%address, %error, "a connection was not accepted");
+                tracing::debug!(%address, %error, "TLS handshake failed");
                 return;
             }
         };
         let identity = Arc::new(stream.remote().clone());
         let Some(permit) = self.permits.take(Holder::of(&identity, address), &self.closed) else {
-            tracing::debug!(%address, "a connection over the limit was closed");
+            tracing::debug!(%address, "closed a connection that exceeded the connection limit");
             return;
         };
         let timeouts = Timeouts { unidentified: self.limits.unidentified, idle: self.limits.idle };

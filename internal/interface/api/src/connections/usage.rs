@@ -83,7 +83,7 @@ impl ConnectionUse {
                 self.permit.lend();
             }
             if !state.identified && state.anonymous_calls >= most_anonymous {
-                let text = format!("without a token this connection carries {most_anonymous} calls at once");
+                let text = format!("an unauthenticated connection allows at most {most_anonymous} concurrent calls");
                 return Err(over_limit(text, most_anonymous, "calls"));
             }
             state.anonymous_calls += 1;

@@ -14,7 +14,7 @@ use crate::daemon::{PermittedExec, Subject};
 use crate::read::find_deployment;
 
 /// The maximum length of an executable name or path in the audit log, in characters.
-const LETTERS: usize = 200;
+const MAX_AUDIT_DETAIL_CHARS: usize = 200;
 
 pub(super) fn prepare(view: &View, by: &Requester, mut start: v1::ExecStart) -> Result<PermittedExec, UserError> {
     if start.action.is_some() {
@@ -33,7 +33,7 @@ pub(super) fn prepare(view: &View, by: &Requester, mut start: v1::ExecStart) -> 
         }
         Some(Action::Run(_)) => place_one_off(view, by, &start.target)?,
         Some(Action::Volume(_)) => {
-            return Err(UserError::internal("the session cannot be served", "a volume has no container"));
+            return Err(UserError::internal("cannot start the exec session", "a volume action has no container"));
         }
     };
     Ok(PermittedExec { node, subject, identity: by.identity.clone(), start })
@@ -44,7 +44,7 @@ fn refuse_sleeping_preview(view: &View, target: &str) -> Result<(), UserError> {
     if let Ok(name) = deployment.parse()
         && view.is_asleep(&name)
     {
-        let text = format!("the preview {name} sleeps; `jaco start {name} --wait` wakes it");
+        let text = format!("preview {name} is asleep; run `jaco start {name} --wait` to wake it");
         return Err(UserError::new(ErrorCode::Conflict, text));
     }
     Ok(())
@@ -64,7 +64,7 @@ fn place_one_off(view: &View, by: &Requester, target: &str) -> Result<Place, Use
     let deployment = find_deployment(view, name)?;
     let active = view
         .get::<DeploymentRevision>(&DeploymentRevision::key_of(&deployment.name, deployment.active_revision))
-        .ok_or_else(|| UserError::new(ErrorCode::RevisionNotFound, "the active revision cannot be read"))?;
+        .ok_or_else(|| UserError::new(ErrorCode::RevisionNotFound, "cannot read the active revision"))?;
     let (service, settings) = find_service(&active.spec, name, service)?;
     let allowed_binds = if active.limited_binds { AllowedBinds::of(view) } else { AllowedBinds::default() };
     judge_host_access(&active.spec, by, &allowed_binds)?;
@@ -86,7 +86,9 @@ fn find_service<'a>(
     found.ok_or_else(|| {
         let known: Vec<String> = services.keys().take(20).map(|service| format!("{deployment}/{service}")).collect();
         let known = known.join(", ");
-        let text = format!("name one of {known}; a service in a profile needs an apply with that profile first");
+        let text = format!(
+            "specify one of these services: {known}; to use a service in a profile, first apply with that profile"
+        );
         UserError::new(ErrorCode::UnknownService, text)
     })
 }
@@ -112,7 +114,11 @@ pub(super) fn audit(view: &View, exec: &PermittedExec, host: &str) -> Transactio
         Subject::Container(_) => view.get::<ReplicaObserved>(target).map(|replica| &replica.deployment),
     };
     let deployment = deployment.map(|name| ("deployment", name.to_string()));
-    let facts = [(target_key, target.clone()), ("host", host.to_owned()), (detail_key, format!("{detail:.LETTERS$}"))];
+    let facts = [
+        (target_key, target.clone()),
+        ("host", host.to_owned()),
+        (detail_key, format!("{detail:.MAX_AUDIT_DETAIL_CHARS$}")),
+    ];
     let mut transaction = Transaction::new(&*exec.identity);
     transaction.audit("exec", facts.into_iter().chain(deployment).filter(|(_, value)| !value.is_empty()));
     transaction

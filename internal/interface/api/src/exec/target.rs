@@ -16,7 +16,9 @@ pub(crate) fn find<'a>(view: &'a View, target: &str) -> Result<(&'a ReplicaObser
     if let Some(replica) = view.get::<ReplicaObserved>(target) {
         return running(replica).ok_or_else(|| {
             let state = replica.state.as_str();
-            let text = format!("{target} does not run, it is {state}; `jaco get replica {target}` says why");
+            let text = format!(
+                "replica {target} is not running (state: {state}); run `jaco get replica {target}` for details"
+            );
             UserError::new(ErrorCode::Conflict, text).with("replica_id", target).with("state", state)
         });
     }
@@ -26,10 +28,10 @@ pub(crate) fn find<'a>(view: &'a View, target: &str) -> Result<(&'a ReplicaObser
     };
     if service.is_none() && view.get::<Deployment>(name).is_none() {
         let advice = match view.list::<ReplicaObserved>().find(|replica| replica.service.as_str() == target) {
-            Some(replica) => format!("a service is named with its deployment, as in {}/{target}", replica.deployment),
-            None => "`jaco status` lists both".to_owned(),
+            Some(replica) => format!("to select a service, include its deployment: {}/{target}", replica.deployment),
+            None => "run `jaco status` to list them".to_owned(),
         };
-        let text = format!("there is no replica and no deployment {target}; {advice}");
+        let text = format!("no replica or deployment named {target}; {advice}");
         return Err(UserError::new(ErrorCode::ReplicaNotFound, text).with("replica_id", target));
     }
     let deployment = find_deployment(view, name)?;
@@ -43,12 +45,12 @@ pub(crate) fn find<'a>(view: &'a View, target: &str) -> Result<(&'a ReplicaObser
     let services: BTreeSet<&ServiceName> = found.iter().map(|(replica, _)| &replica.service).collect();
     if services.len() > 1 {
         let names: Vec<String> = services.iter().map(|service| format!("{name}/{service}")).collect();
-        let text = format!("{name} has several services: name one of {}", names.join(", "));
+        let text = format!("deployment {name} has several services; specify one of: {}", names.join(", "));
         return Err(UserError::new(ErrorCode::ValidationFailed, text).with("field", "target"));
     }
     let is_not_running = |(replica, _): &(&ReplicaObserved, &str)| replica.state != ReplicaState::Running;
     found.into_iter().min_by_key(is_not_running).ok_or_else(|| {
-        let text = format!("no replica of {target} runs; `jaco status {target}` says why");
+        let text = format!("no replica of {target} is running; run `jaco status {target}` for details");
         UserError::new(ErrorCode::Conflict, text).with("deployment", name)
     })
 }

@@ -22,7 +22,8 @@ impl Api {
         let answers = self.ask_all(&view, v1::NodeImagesRequest {}).await;
         let Some(digest) = own.iter().find(|digest| has_last_copy(&answers, hostname, digest)) else { return Ok(()) };
         let text = format!(
-            "{hostname} has the only copy of image {digest:.19}; try again when `jaco image list` shows another, or pass --force"
+            "{hostname} has the only copy of image {digest:.19}; retry when `jaco image list` shows another copy, \
+             or pass --force"
         );
         Err(UserError::new(ErrorCode::Conflict, text).with("hostname", hostname).with("digest", digest))
     }

@@ -36,7 +36,7 @@ impl Api {
     ) -> Result<AnswerStream<v1::PushEvent>, UserError> {
         let permits = self.take_permits(caller)?;
         let Some(Message::Start(start)) = messages.next().await.and_then(|first| first.ok()?.message) else {
-            return Err(UserError::new(ErrorCode::ValidationFailed, "the first message does not say what is pushed"));
+            return Err(UserError::new(ErrorCode::ValidationFailed, "the first message does not specify what to push"));
         };
         let view = self.current_view().await?;
         let purpose = if start.image.is_empty() {
@@ -113,7 +113,7 @@ fn next_layer(messages: Arc<Mutex<Streaming<v1::PushRequest>>>) -> Pieces {
         let next = messages.lock().await.next().await;
         match next.and_then(|message| message.ok()?.message) {
             Some(Message::Data(data)) => Ok((!data.is_empty()).then(|| (data.into(), messages))),
-            Some(Message::Start(_)) | None => Err(ImageError::BrokenOff("the client has stopped sending".to_owned())),
+            Some(Message::Start(_)) | None => Err(ImageError::BrokenOff("the client stopped sending data".to_owned())),
         }
     });
     pieces.boxed()

@@ -47,7 +47,8 @@ impl AnonymousCallers {
         let after = (*full_at).max(now) + interval;
         if after > now + interval * burst {
             let text = format!(
-                "{address} has made {burst} calls without a valid token in a row; wait a moment, and look at the token"
+                "rate limit exceeded: {address} made {burst} consecutive calls without a valid token; check the \
+                 token and retry in a moment"
             );
             return Err(over_limit(text, burst, "calls"));
         }
@@ -92,7 +93,7 @@ impl Account {
             return Ok(());
         }
         let text =
-            format!("callers without a token are sending this node more than {most} bytes: try again in a moment");
+            format!("unauthenticated requests to this node exceed the total limit of {most} bytes; retry in a moment");
         Err(over_limit(text, most, "bytes"))
     }
 }

@@ -50,7 +50,8 @@ impl RequestBody {
 
     fn too_large(&self, size: usize) -> UserError {
         let limit = self.limits.bytes;
-        over_limit(format!("the request has {size} bytes and the limit is {limit}"), limit, "bytes").with("size", size)
+        over_limit(format!("the request size of {size} bytes exceeds the limit of {limit} bytes"), limit, "bytes")
+            .with("size", size)
     }
 
     /// Counts received bytes, and checks them against the limits.
@@ -69,7 +70,7 @@ impl RequestBody {
         self.left = self
             .left
             .checked_sub(data.len())
-            .ok_or_else(|| over_limit("the request goes on after its message", 1, "messages"))?;
+            .ok_or_else(|| over_limit("the request contains extra data after its message", 1, "messages"))?;
         self.limits.account.as_ref().map_or(Ok(()), |account| account.add(data.len()))
     }
 }
@@ -86,7 +87,7 @@ impl http_body::Body for RequestBody {
                 Poll::Pending => Poll::Pending,
                 Poll::Ready(()) => {
                     let seconds = self.limits.time.as_secs_f64();
-                    let text = format!("the request did not arrive within {seconds} s");
+                    let text = format!("timed out receiving the request after {seconds} s");
                     Poll::Ready(Some(Err(to_status(&over_limit(text, seconds, "seconds")))))
                 }
             },

@@ -62,7 +62,7 @@ impl RequestStream {
         if length <= most {
             return Ok(length);
         }
-        let text = format!("a message of the request has {length} bytes and the limit is {most}");
+        let text = format!("a request message of {length} bytes exceeds the limit of {most} bytes");
         Err(over_limit(text, most, "bytes").with("size", length))
     }
 }
@@ -85,7 +85,7 @@ impl http_body::Body for RequestStream {
                 Some(Poll::Ready(())) => {
                     self.deadline = None;
                     let seconds = self.time.as_secs_f64();
-                    let text = format!("the request did not begin within {seconds} s");
+                    let text = format!("timed out after {seconds} s waiting for the first message of the request");
                     Poll::Ready(Some(Err(to_status(&over_limit(text, seconds, "seconds")))))
                 }
             },

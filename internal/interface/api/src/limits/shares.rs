@@ -40,7 +40,7 @@ impl Shares {
             let most = self.most;
             let unit = self.unit;
             let text = format!(
-                "{} has {most} {} on this node already; end some of them first",
+                "{} already has {most} {} open on this node; close some of them first",
                 identity.name,
                 unit.replace('_', " ")
             );

@@ -26,7 +26,7 @@ pub(super) struct CallingNode {
 impl CallingNode {
     fn of(extensions: &http::Extensions) -> Result<CallingNode, Status> {
         let refused =
-            || to_status(&UserError::new(ErrorCode::PermissionDenied, "this port serves nodes of the cluster only"));
+            || to_status(&UserError::new(ErrorCode::PermissionDenied, "this port accepts only cluster nodes"));
         let client = extensions.get::<TlsClient>().ok_or_else(refused)?;
         let RemoteIdentity::Node { node_id, public_key, incarnation, expired: false, .. } = &*client.identity else {
             return Err(refused());

@@ -30,7 +30,7 @@ pub(crate) fn certificates(view: &View, now_ms: u64) -> Vec<v1::Certificate> {
 pub(crate) fn certificate_remarks(view: &View, spec: &DeploymentSpec) -> Vec<v1::Remark> {
     let domains: BTreeMap<_, _> = spec.routes.iter().map(|route| (&route.domain, route.tls)).collect();
     let remarks = domains.into_iter().filter_map(|(domain, tls)| {
-        let text = format!("{domain} gets no certificate: {}", obstacle(view, domain, tls)?);
+        let text = format!("cannot obtain a certificate for {domain}: {}", obstacle(view, domain, tls)?);
         Some(jaco_proto::remark_to_wire(
             v1::remark::Severity::Note,
             UserError::new(ErrorCode::CertFailed, text).with("domain", domain),
@@ -45,7 +45,7 @@ pub(crate) fn certificate_remarks(view: &View, spec: &DeploymentSpec) -> Vec<v1:
     });
     let warnings = exposed.map(|route| {
         let text = format!(
-            "{} asks for its password over plain HTTP until it has a certificate; see `jaco certificate list`",
+            "{} prompts for its password over plain HTTP until it has a certificate; see `jaco certificate list`",
             route.domain
         );
         jaco_proto::remark_to_wire(

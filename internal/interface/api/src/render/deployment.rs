@@ -108,12 +108,18 @@ pub(crate) fn left_data_remarks(view: &View, spec: &DeploymentSpec) -> Vec<v1::R
         let host = &replica.hostname;
         let text = if jaco_controlplane::is_kept_by_data(view, spec, replica) {
             format!(
-                "{id} stays on {host} with its data, until `jaco volume move` brings that along or `jaco volume start-empty` leaves it"
+                "{id} stays on {host} with its data until you move the data with `jaco volume move` or leave it \
+                 behind with `jaco volume start-empty`"
             )
         } else {
             format!(
-                "{id} leaves {host} without its data{}; it returns only when `hosts` names {host}",
-                if view.records_volumes() { "" } else { ": named volumes stay there, anonymous ones are deleted" }
+                "{id} will be rescheduled from {host} without its data{}; it returns only if `hosts` lists {host} \
+                 again",
+                if view.records_volumes() {
+                    ""
+                } else {
+                    " (named volumes stay on that node, and anonymous volumes are deleted)"
+                }
             )
         };
         let error = UserError::new(ErrorCode::ValidationFailed, text).with("replica_id", id);
@@ -151,10 +157,13 @@ pub(crate) fn unmounted_data_remarks(view: &View, spec: &DeploymentSpec) -> Vec<
         }
         let (detail, way) = match volume.project {
             Some(_) => ("path", String::new()),
-            None => ("volume", format!(". To take it along under another key, give that volume `name: {engine_name}`")),
+            None => {
+                ("volume", format!(". To keep using it under another key, set `name: {engine_name}` on that volume"))
+            }
         };
         let text = format!(
-            "no service will see what was written to {source} any more; the data stays, and `jaco volume list` shows where{way}"
+            "no service will mount the data in {source} anymore; the data is kept, and `jaco volume list` shows \
+             where{way}"
         );
         let error = UserError::new(ErrorCode::ValidationFailed, text).with(detail, source);
         remarks.push(jaco_proto::remark_to_wire(v1::remark::Severity::Warning, error));
@@ -175,7 +184,8 @@ fn unused_restores(view: &View, spec: &DeploymentSpec) -> Vec<v1::Remark> {
     };
     let remark = |copy: &jaco_types::VolumeCopy| {
         let text = format!(
-            "no service mounts {}, which was restored before this apply: that needs a volume `{}` without `name:`",
+            "no service mounts {}, which was restored before this apply; to use it, declare a volume `{}` without \
+             `name:`",
             copy.name(),
             copy.source
         );
@@ -208,8 +218,8 @@ fn unnamed_data_remark(
     }
     let name = copy.name();
     let text = format!(
-        "no service will see what was written to {name} any more; the data stays, and a rollback brings it back. To take \
-         it along, run `jaco volume backup {name} FILE` and restore that into the new volume"
+        "no service will mount the data in {name} anymore; the data is kept, and a rollback mounts it again. To \
+         migrate it, run `jaco volume backup {name} FILE` and restore the file into the new volume"
     );
     let error = UserError::new(ErrorCode::ValidationFailed, text).with("volume", &copy.source);
     Some(jaco_proto::remark_to_wire(v1::remark::Severity::Warning, error))

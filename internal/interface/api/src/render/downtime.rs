@@ -35,14 +35,14 @@ pub(crate) fn downtime_remarks(view: &View, spec: &DeploymentSpec) -> Vec<v1::Re
 
 fn cause_and_remedy(service: &ServiceSpec, running: u32) -> String {
     if running > 1 {
-        "all its replicas stop first. Lower `deploy.update_config.parallelism` to avoid that".to_owned()
+        "all its replicas stop at the same time. To avoid this, lower `deploy.update_config.parallelism`".to_owned()
     } else if let Some(obstacle) = service.overlap_obstacle() {
-        format!("the old one must stop first, because {obstacle}")
+        format!("the old container must stop first, because {obstacle}")
     } else if service.update_config.order.is_some() {
-        "it has `order: stop-first`. Use `start-first` to avoid that".to_owned()
+        "it sets `order: stop-first`. To avoid this, use `start-first`".to_owned()
     } else {
-        "the old one stops first, because it writes to a volume. To avoid that, mount the volume with `:ro`; or, \
-         if two containers may share its files, set `deploy.update_config.order: start-first`"
+        "the old container stops first, because it writes to a volume. To avoid this, mount the volume with `:ro` \
+         or, if two containers can safely share its files, set `deploy.update_config.order: start-first`"
             .to_owned()
     }
 }

@@ -19,8 +19,9 @@ pub(super) fn left_data_detail(view: &View, spec: &DeploymentSpec) -> Option<(St
     let DataOwner { service, data, .. } = owners.first()?;
     let path = data.path();
     let text = format!(
-        "runs have left {} volumes or files, such as {path} of {service}; `jaco volume prune {}` deletes the volumes, and a \
-         tmpfs or a named volume at that path avoids them",
+        "jobs or temporary containers have left {} volumes or files behind, such as {path} of {service}; run `jaco \
+         volume prune {}` to delete the volumes, and mount a tmpfs or a named volume at that path to prevent new \
+         ones",
         owners.len(),
         spec.name
     );

@@ -41,7 +41,8 @@ pub(crate) fn networks(view: &View, name: &str) -> Result<v1::ListNetworksRespon
         found.into_values().filter(|network| name.is_empty() || network.name == name).collect();
     if networks.is_empty() && !name.is_empty() {
         let text = format!(
-            "there is no network {name:?}; `jaco network list` shows the names, which have the form deployment/network"
+            "network {name:?} not found; run `jaco network list` to see the names, which have the form \
+             deployment/network"
         );
         return Err(UserError::new(ErrorCode::UnknownNetwork, text).with("network", name));
     }
@@ -126,13 +127,15 @@ fn networks_of(view: &View, replica: &ReplicaObserved) -> Result<Vec<JoinedNetwo
     let (spec, service) = found.ok_or_else(|| refusal("is being removed"))?;
     match &service.container.network_mode {
         NetworkMode::Networks => Ok(spec.networks_of(service)),
-        NetworkMode::None => Err(refusal("has `network_mode: none`, and so no connection to anything")),
+        NetworkMode::None => Err(refusal("uses `network_mode: none`, so it has no network connectivity")),
         NetworkMode::Host => Err(refusal(
-            "has `network_mode: host`: like its node, it reaches every container by address, and none by name",
+            "uses `network_mode: host`, so, like its node, it can reach every container by IP address but none by \
+             name",
         )),
-        NetworkMode::Service(owner) => {
-            Err(refusal(&format!("uses the network of another service; ask about {}/{owner}", spec.name)))
-        }
+        NetworkMode::Service(owner) => Err(refusal(&format!(
+            "shares the network namespace of another service; check {}/{owner} instead",
+            spec.name
+        ))),
     }
 }
 
@@ -146,7 +149,7 @@ pub(super) fn mesh_detail(view: &View, deployment: &DeploymentName) -> Option<(S
         .map(|status| hostname(view, status.id))
         .collect();
     (!hosts.is_empty())
-        .then(|| (MESH_DETAIL.to_owned(), format!("fails on {}; run `jaco doctor` there", hosts.join(", "))))
+        .then(|| (MESH_DETAIL.to_owned(), format!("failing on {}; run `jaco doctor` there", hosts.join(", "))))
 }
 
 /// Returns a node's host name, or its ID if it has left the cluster.

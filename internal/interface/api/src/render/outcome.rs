@@ -114,7 +114,7 @@ impl<'a> Change<'a> {
         };
         if let Some(paused) = self.view.of_deployment::<Rollout>(name).find(is_paused) {
             let next =
-                format!("The rollout is paused until `jaco rollout resume {name}` or `jaco rollout abort {name}`");
+                format!("The rollout is paused; run `jaco rollout resume {name}` or `jaco rollout abort {name}`");
             return self.failed_with(paused, &next);
         }
         if let Some(error) =
@@ -247,7 +247,7 @@ impl<'a> Change<'a> {
             });
             self.view
                 .is_lost(seen.node)
-                .then(|| format!("{} is on {place}: the node removes it when it is back", seen.id))
+                .then(|| format!("{} is on {place}; the node will remove the container when it is back", seen.id))
         };
         self.view.list_prefix::<ReplicaObserved>(name.as_str()).filter(is_to_go).map(note).collect()
     }
@@ -279,7 +279,7 @@ impl<'a> Change<'a> {
         let code = seen.code.map(ErrorCode::as_str).unwrap_or_default();
         let cause =
             Vec::from_iter(seen.code.map(ErrorCode::as_str).into_iter().chain(seen.message.as_deref())).join(": ");
-        let exit = seen.details.get("exit_code").map(|code| format!(" (exit {code})")).unwrap_or_default();
+        let exit = seen.details.get("exit_code").map(|code| format!(" (exit code {code})")).unwrap_or_default();
         let mut error = self.error(&format!("{} failed: {cause}{exit}", seen.id));
         error.details.extend(seen.details.clone());
         error.with("replica", &seen.id).with("cause", code)

@@ -30,7 +30,7 @@ pub(super) fn add_taken_ports(view: &View, deployment: &DeploymentName, details:
         let before = texts.len();
         texts.extend(nodes.iter().filter_map(|(host, taken)| {
             let reason = taken.get(&key)?;
-            Some(format!("{}/{} is not open on {host}: {reason}", port.protocol.as_str(), port.host_port))
+            Some(format!("cannot open port {}/{} on {host}: {reason}", port.protocol.as_str(), port.host_port))
         }));
         is_open_nowhere |= texts.len() > before && nodes.iter().all(|(_, taken)| taken.contains_key(&key));
     }
@@ -60,7 +60,7 @@ pub(super) fn client_address_detail(view: &View, spec: &DeploymentSpec) -> Optio
         let hosts: BTreeSet<&str> =
             view.list::<Node>().filter(|node| !serves(node)).map(|node| node.hostname.as_str()).collect();
         (!hosts.is_empty())
-            .then(|| format!("not kept on {}: {service} has no replica there", Vec::from_iter(hosts).join(", ")))
+            .then(|| format!("not preserved on {}, where {service} has no replica", Vec::from_iter(hosts).join(", ")))
     });
     let text = texts.collect::<Vec<_>>().join("; ");
     (!text.is_empty()).then(|| ("client_address".to_owned(), text))

@@ -180,27 +180,28 @@ fn fill_waiting(replica: &mut v1::Replica, waiting_on: &[ServiceName]) {
     let names: Vec<&str> = waiting_on.iter().map(ServiceName::as_str).collect();
     replica.state = v1::ReplicaState::Pending.into();
     replica.code = Some(ErrorCode::DependsOnUnmet.as_str().to_owned());
-    replica.message = Some(format!("waits for {}", names.join(", ")));
+    replica.message = Some(format!("waiting for {}", names.join(", ")));
     replica.details = BTreeMap::from([("waiting_on".to_owned(), names.join(","))]);
 }
 
 fn fill_unobserved(replica: &mut v1::Replica, view: &View, desired: &ReplicaDesired) {
     let is_silent = view.get::<NodeStatus>(&desired.node.to_string()).is_some_and(NodeStatus::is_silent);
-    let (code, part) = if is_silent { (ErrorCode::Unreachable, "daemon") } else { (ErrorCode::DockerError, "engine") };
+    let (code, part) =
+        if is_silent { (ErrorCode::Unreachable, "JACO daemon") } else { (ErrorCode::DockerError, "Docker daemon") };
     replica.state = v1::ReplicaState::Pending.into();
     replica.code = Some(code.as_str().to_owned());
-    replica.message = Some(format!("its state is unknown: the {part} of {} does not respond", desired.hostname));
+    replica.message = Some(format!("state unknown: the {part} on {} is not responding", desired.hostname));
 }
 
 fn fill_lost(replica: &mut v1::Replica, view: &View, desired: &ReplicaDesired) {
     replica.state = v1::ReplicaState::Pending.into();
     replica.code = Some(ErrorCode::NodeDown.as_str().to_owned());
-    replica.message = Some(format!("waits for {}, which is down", desired.hostname));
+    replica.message = Some(format!("waiting for node {}, which is down", desired.hostname));
     replica.details = BTreeMap::from([("hostname".to_owned(), desired.hostname.to_string())]);
     if view.get::<Node>(&desired.node.to_string()).is_some() {
         return;
     }
-    replica.message = Some(format!("was on {}, which has left the cluster", desired.hostname));
+    replica.message = Some(format!("was on node {}, which has left the cluster", desired.hostname));
     let status = view.get::<Deployment>(desired.deployment.as_str()).map(|deployment| &deployment.status_details);
     let is = |key: &str, value: &str| status.and_then(|details| details.get(key)).is_some_and(|found| found == value);
     if is("reason", ErrorCode::DataMissing.as_str()) {

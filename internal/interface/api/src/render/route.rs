@@ -75,12 +75,12 @@ pub(crate) fn lost_nodes_remark(view: &View) -> Option<v1::Remark> {
     }
     let names = lost.join(", ");
     let mut text = format!(
-        "{names} {} down; a node that never comes back is removed by `jaco node remove <hostname> --force`, \
-         which gives up the data on it",
+        "{names} {} down; if a node is permanently lost, remove it with `jaco node remove <hostname> --force`, \
+         which abandons its data",
         if lost.len() == 1 { "is" } else { "are" }
     );
     if view.count::<BackupSettings>() > 0 {
-        text += ". Before that, `jaco backup restore --node <hostname>` brings its volumes from the backups";
+        text += ". Before that, run `jaco backup restore --node <hostname>` to restore its volumes from the backups";
     }
     let error = UserError::new(ErrorCode::NodeDown, text).with("hostnames", names);
     Some(jaco_proto::remark_to_wire(v1::remark::Severity::Warning, error))
@@ -141,7 +141,7 @@ pub(crate) fn host_port_remarks(spec: &DeploymentSpec) -> impl Iterator<Item = v
         }
         let meant = ports.iter().find(|port| port.host_port == route.port)?.target;
         let text = format!(
-            "the route {}{} leads to port {} in the containers of {}, but that is their port on the host; did you \
+            "route {}{} forwards to container port {} of service {}, but that is the published host port; did you \
              mean `port: {meant}`?",
             route.domain, route.path, route.port, route.service
         );

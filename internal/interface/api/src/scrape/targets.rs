@@ -31,7 +31,7 @@ pub(super) fn all(view: &View) -> Value {
 pub(super) fn of_replica(view: &View, own: NodeId, id: &str) -> Result<(SocketAddr, String), UserError> {
     let replica = view.get::<ReplicaDesired>(id).filter(|replica| replica.node == own);
     replica.and_then(|replica| endpoint(view, replica)).ok_or_else(|| {
-        let text = format!("no replica with this id and the label {} runs on this node", label::METRICS_PORT);
+        let text = format!("no replica with this ID and the label {} is running on this node", label::METRICS_PORT);
         UserError::new(ErrorCode::ReplicaNotFound, text)
     })
 }

@@ -26,11 +26,12 @@ pub(super) enum Wish {
 pub(super) fn decide(request: &Parts, serves_api: bool) -> Result<Wish, UserError> {
     let path = request.uri.path();
     if path.starts_with(HTTP_API_PREFIX) {
-        let text = "the HTTP API is not offered here; an admin offers it with `jaco cluster set dashboard_api=true`";
+        let text = "the HTTP API is disabled on this domain; an admin can enable it with `jaco cluster set \
+                    dashboard_api=true`";
         return if serves_api { Ok(Wish::HttpApi) } else { Err(UserError::new(ErrorCode::RouteNotFound, text)) };
     }
     if !jaco_client::is_from_own_page(request, "https://") {
-        return Err(UserError::new(ErrorCode::PermissionDenied, "this request comes from no page of the dashboard"));
+        return Err(UserError::new(ErrorCode::PermissionDenied, "the request did not originate from a dashboard page"));
     }
     Ok(match (request.method == Method::POST, path) {
         (false, "/login") => Wish::LoginPage,

@@ -80,12 +80,14 @@ impl Api {
         if matches!(command.verb, Verb::CopyFromCompose(_))
             && !requester(&view, &command.identity)?.rights.allows_privileged
         {
-            let text =
-                format!("{} may not reach the host, whose volumes those of docker compose are", command.identity);
+            let text = format!(
+                "{} lacks the privileged permission, which is required to copy Docker Compose volumes from the host",
+                command.identity
+            );
             return Err(UserError::new(ErrorCode::PrivilegeDenied, text));
         }
         if matches!(command.verb, Verb::FrozenBackup(_)) && !view.cluster().is_some_and(ClusterMeta::has_volume_calls) {
-            let text = "a node runs a version that cannot freeze services: upgrade every node, or leave `--freeze` out";
+            let text = "some nodes do not support freezing services; upgrade all nodes first, or omit `--freeze`";
             return Err(UserError::new(ErrorCode::VersionIncompatible, text));
         }
         for volume in command.volumes() {
@@ -100,7 +102,7 @@ impl Api {
 pub(crate) fn judge(view: &View, identity: &str, volume: &str) -> Result<(), UserError> {
     let by = requester(view, identity)?;
     if !by.rights.role.allows(Role::Admin) {
-        let text = format!("{identity} has the role {}, and this needs the role admin", by.rights.role);
+        let text = format!("{identity} has the {} role, but this call requires the admin role", by.rights.role);
         return Err(UserError::new(ErrorCode::PermissionDenied, text));
     }
     // The name becomes part of file paths, so reject any name that could escape the directory. Volumes and replicas

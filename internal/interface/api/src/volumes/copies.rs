@@ -94,7 +94,7 @@ impl Api {
                 // If the path does not exist on the node, the replicas wait there until it does.
                 Some(known) => VolumeCopy::of_host_path(&known.source, node.id, known.deployment.clone()),
                 None => {
-                    let text = format!("{} does not answer, or has no volume {volume}", node.hostname);
+                    let text = format!("node {} is not responding, or has no volume {volume}", node.hostname);
                     let found = on(node).ok_or_else(|| UserError::new(ErrorCode::VolumeNotFound, text))?;
                     VolumeCopy::new(
                         volume.clone(),

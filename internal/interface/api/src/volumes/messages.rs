@@ -13,7 +13,7 @@ use jaco_types::{DeploymentName, ErrorCode, Hostname, UserError};
 use jaco_volumes::{Command, FrozenBackup, Pieces, Restore, Verb, cut_off};
 
 pub(super) fn malformed() -> UserError {
-    UserError::new(ErrorCode::ValidationFailed, "the first message does not say what to do with which volume")
+    UserError::new(ErrorCode::ValidationFailed, "the first message does not specify a volume and an action")
 }
 
 /// One message of an archive stream.
@@ -76,7 +76,7 @@ pub(super) fn archive<M: ArchiveMessage>(
         match messages.next().await.and_then(|message| message.ok()?.into_part()) {
             Some(Part::Data(piece)) => Ok(Some((piece.into(), messages))),
             Some(Part::End) => Ok(None),
-            None => Err(cut_off("the data was cut off, so nothing was changed")),
+            None => Err(cut_off("the transfer was interrupted, so nothing was changed")),
         }
     };
     stream::try_unfold(messages.boxed(), next).boxed()
@@ -144,7 +144,7 @@ pub(super) fn restore(discards_content: bool, deployment: &str) -> Restore {
 }
 
 fn unknown_verb() -> UserError {
-    UserError::new(ErrorCode::VersionIncompatible, "the volume's node does not know this command")
+    UserError::new(ErrorCode::VersionIncompatible, "the volume's node does not support this command")
 }
 
 pub(super) fn to_older_node(
@@ -183,7 +183,8 @@ pub(super) fn verb(action: &v1::VolumeAction) -> Result<Verb, UserError> {
         ActionVerb::Move => Ok(Verb::Move(Hostname::new(&action.to)?)),
         ActionVerb::Remove => Ok(Verb::Remove),
         ActionVerb::Receive => {
-            let text = "it takes volumes only from nodes of 0.0.3 and newer; upgrade the volume's node first";
+            let text = "the target node accepts volumes only from nodes that run 0.0.3 or later; upgrade the \
+                        volume's node first";
             Err(UserError::new(ErrorCode::VersionIncompatible, text))
         }
         ActionVerb::Unspecified => Err(unknown_verb()),

@@ -14,7 +14,7 @@ pub(super) fn unlisted(view: &View) -> Vec<String> {
         if view.get::<ReplicaObserved>(replica.id.as_str()).is_some_and(|seen| seen.has_anonymous_volumes)
             && !is_recorded()
         {
-            found.insert(format!("the anonymous volumes and changed project files of {} on {host}", replica.id));
+            found.insert(format!("the anonymous volumes and modified project files of {} on {host}", replica.id));
         }
         // The cluster lists a volume that it created, even if this deployment declares it as external.
         let is_foreign = |key| {
@@ -24,10 +24,10 @@ pub(super) fn unlisted(view: &View) -> Vec<String> {
         let mounts = spec.services.get(&replica.service).into_iter().flat_map(|service| &service.container.mounts);
         found.extend(mounts.filter(|mount| mount.is_writable_state()).filter_map(|mount| match mount {
             Mount::Bind { source, .. } if jaco_types::is_data_path(source) => {
-                Some(format!("the path {} of {host}", spec.filled_for(replica, source)))
+                Some(format!("the path {} on {host}", spec.filled_for(replica, source)))
             }
             Mount::Volume { source, .. } if is_foreign(source) => {
-                Some(format!("the external volume {} of {host}", spec.engine_volume(source)))
+                Some(format!("the external volume {} on {host}", spec.engine_volume(source)))
             }
             Mount::Bind { .. }
             | Mount::Volume { .. }
@@ -41,7 +41,7 @@ pub(super) fn unlisted(view: &View) -> Vec<String> {
         if copy.writers.iter().any(|writer| view.present_writer(writer, copy).is_some()) {
             let (kind, name) =
                 if copy.is_host_path() { ("path", &copy.source) } else { ("external volume", &copy.volume) };
-            found.insert(format!("the {kind} {name} of {}", jaco_controlplane::node_name(view, copy.node)));
+            found.insert(format!("the {kind} {name} on {}", jaco_controlplane::node_name(view, copy.node)));
         }
     }
     found.into_iter().collect()

@@ -115,7 +115,7 @@ impl<'a> Reader<'a> {
         let line = self.line;
         let text = self.rest.get(..self.line_length()).unwrap_or_default();
         if text.contains('\0') {
-            return Err(Stop::Line("a NUL byte cannot be part of a variable".to_owned()));
+            return Err(Stop::Line("a variable must not contain a NUL byte".to_owned()));
         }
         if let Some(after) = text.strip_prefix("export").filter(|after| after.starts_with([' ', '\t'])) {
             let blanks = after.len() - after.trim_start().len();
@@ -140,7 +140,7 @@ impl<'a> Reader<'a> {
             _ => self.unquoted(&name, after_blank)?,
         };
         if value.contains('\0') {
-            return Err(Stop::Line("a NUL byte cannot be part of a variable".to_owned()));
+            return Err(Stop::Line("a variable must not contain a NUL byte".to_owned()));
         }
         self.earlier.insert(name.clone(), value.clone());
         self.file.variables.push(Variable { name, value: Some(value), line });
@@ -172,7 +172,7 @@ impl<'a> Reader<'a> {
         if !after.trim().is_empty() && !after.trim_start().starts_with('#') {
             // Anything other than a bare word may be the rest of a value whose quote should have been escaped.
             if check_name(after.trim()).is_err() {
-                let message = format!("text follows the closing quote of {}", quote(name));
+                let message = format!("unexpected text after the closing quote of {}", quote(name));
                 self.advance(end + 2);
                 return Err(Stop::Line(message));
             }
@@ -194,7 +194,7 @@ impl<'a> Reader<'a> {
         let explain = |problem: TemplateProblem| match problem {
             TemplateProblem::TooLong { .. } => Stop::File(None),
             TemplateProblem::Required { .. } | TemplateProblem::Syntax { .. } => {
-                Stop::Line(format!("the value of {}: {problem}", quote(name)))
+                Stop::Line(format!("cannot interpolate the value of {}: {problem}", quote(name)))
             }
         };
         let template = Template::parse(text).map_err(explain)?;
@@ -211,12 +211,12 @@ impl<'a> Reader<'a> {
 fn check_name(name: &str) -> Result<(), String> {
     let allowed = |c: char| c.is_alphanumeric() || matches!(c, '_' | '.' | '-' | '[' | ']');
     if name.is_empty() {
-        return Err("a variable name is missing before the `=`".to_owned());
+        return Err("missing variable name before `=`".to_owned());
     }
     if name.chars().all(allowed) {
         return Ok(());
     }
-    Err(format!("{} is not a variable name; a line is `NAME=value`", quote(name)))
+    Err(format!("{} is not a valid variable name; each line must have the form `NAME=value`", quote(name)))
 }
 
 /// Returns the index of the closing quote. A backslash escapes the next character.

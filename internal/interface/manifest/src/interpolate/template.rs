@@ -56,7 +56,7 @@ pub struct Expanded {
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum Problem {
     /// A `${` that does not start a valid reference.
-    #[error("{what} in {shown}; a literal dollar sign is written `$$`")]
+    #[error("{what} in {shown}; write `$$` for a literal dollar sign")]
     Syntax {
         /// What is wrong.
         what: &'static str,
@@ -64,7 +64,7 @@ pub enum Problem {
         shown: String,
     },
     /// A variable that is required by `:?` or `?` has no value.
-    #[error("the variable {} is required{}{message}", quote(name), if message.is_empty() { "" } else { ": " })]
+    #[error("variable {} is required{}{message}", quote(name), if message.is_empty() { "" } else { ": " })]
     Required {
         /// The variable name.
         name: String,
@@ -72,7 +72,7 @@ pub enum Problem {
         message: String,
     },
     /// The result would exceed the size limit.
-    #[error("variables expand to more than {limit} bytes")]
+    #[error("interpolated values exceed the limit of {limit} bytes")]
     TooLong {
         /// The limit in bytes.
         limit: usize,
@@ -125,7 +125,7 @@ impl<'a> Parser<'a> {
             let rest = self.rest();
             let Some(c) = rest.chars().next() else {
                 if let Some(from) = opened {
-                    return Err(self.syntax("`${` is not closed", from));
+                    return Err(self.syntax("unclosed `${`", from));
                 }
                 break;
             };
@@ -171,11 +171,11 @@ impl<'a> Parser<'a> {
         let after = self.text.get(self.at + 1..).unwrap_or_default();
         if let Some(braced) = after.strip_prefix('{') {
             if depth >= NESTING {
-                return Err(self.syntax("defaults stand too deep in each other", from));
+                return Err(self.syntax("default values are nested too deeply", from));
             }
             let name = name_at_start(braced);
             if name.is_empty() {
-                return Err(self.syntax("a variable name has to follow `${`", from));
+                return Err(self.syntax("missing variable name after `${`", from));
             }
             self.at += 2 + name.len();
             let form = self.form(depth, from)?;
@@ -198,7 +198,7 @@ impl<'a> Parser<'a> {
             return Ok(Form::Plain);
         }
         if rest.is_empty() {
-            return Err(self.syntax("`${` is not closed", from));
+            return Err(self.syntax("unclosed `${`", from));
         }
         let (condition, operator) = match rest.strip_prefix(':') {
             Some(after) => (Condition::UnsetOrEmpty, after),
@@ -208,7 +208,11 @@ impl<'a> Parser<'a> {
             Some('-') => Form::Default,
             Some('?') => Form::Required,
             Some('+') => Form::Alternative,
-            _ => return Err(self.syntax("after the name `}`, `:-`, `-`, `:?`, `?`, `:+` or `+` has to follow", from)),
+            _ => {
+                return Err(
+                    self.syntax("expected `}`, `:-`, `-`, `:?`, `?`, `:+` or `+` after the variable name", from)
+                );
+            }
         };
         self.at += rest.len() - operator.len() + 1;
         let word = self.parts(depth + 1, Some(from))?;

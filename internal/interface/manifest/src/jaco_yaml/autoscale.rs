@@ -40,11 +40,11 @@ pub(super) fn read(report: &mut Report<'_>, field: &Field<'_>) -> Autoscale {
     }
     let Autoscale { min, max, .. } = settings;
     if max == 0 {
-        report.invalid(field, "needs a `max` of at least 1");
+        report.invalid(field, "`max` is required and must be at least 1");
     } else if min > max {
-        report.invalid(field, format!("`min` is {min}, which is above the `max` of {max}"));
+        report.invalid(field, format!("`min` ({min}) must not be greater than `max` ({max})"));
     } else if !has_target && max > min.max(1) {
-        report.invalid(field, "needs a target: `cpu`, `memory` or `requests_per_second`");
+        report.invalid(field, "a scaling target is required; set `cpu`, `memory` or `requests_per_second`");
     }
     settings
 }
@@ -56,7 +56,7 @@ fn percent(report: &mut Report<'_>, field: &Field<'_>) -> Option<u32> {
         .ok()
         .filter(|percent| (1..=10_000).contains(percent));
     if percent.is_none() {
-        report.wrong_type(field, "a whole number of percent, such as 50");
+        report.wrong_type(field, "an integer percentage such as 50");
     }
     percent
 }

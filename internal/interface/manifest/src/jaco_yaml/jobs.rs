@@ -79,13 +79,13 @@ fn job(report: &mut Report<'_>, field: &Field<'_>) -> Option<JobEntry> {
         }
     }
     let problems = [
-        (name.is_none(), "the job has no valid `name`"),
+        (name.is_none(), "the job requires a valid `name`"),
         (
             spec.pre_deploy && (cron.is_some() || spec.concurrency != Concurrency::Forbid),
-            "a `pre_deploy` job has no `schedule` and no `concurrency`",
+            "a `pre_deploy` job cannot set `schedule` or `concurrency`",
         ),
-        (zone.is_some() && cron.is_none(), "`time_zone` needs a `schedule`"),
-        (spec.copy_of.is_some() && command.is_none(), "a job with `service` needs a `command`"),
+        (zone.is_some() && cron.is_none(), "`time_zone` requires `schedule`"),
+        (spec.copy_of.is_some() && command.is_none(), "a job with `service` requires a `command`"),
     ];
     problems.into_iter().filter(|(applies, _)| *applies).for_each(|(_, text)| report.invalid(field, text));
     spec.schedule = cron.and_then(|cron| schedule(report, &cron, zone.as_ref()));

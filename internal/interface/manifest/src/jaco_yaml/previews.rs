@@ -74,7 +74,7 @@ fn domain(report: &mut Report<'_>, field: &Field<'_>) -> Option<Domain> {
     let text = read::text(report, field)?.to_ascii_lowercase();
     let domain = Domain::new(&text).ok().filter(|domain| domain.wildcard_base().is_none());
     if domain.is_none() {
-        report.wrong_type(field, "one name such as previews.example.org");
+        report.wrong_type(field, "a domain name without a wildcard, such as previews.example.org");
     }
     domain
 }

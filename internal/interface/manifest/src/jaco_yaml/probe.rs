@@ -60,7 +60,8 @@ pub(super) fn read(report: &mut Report<'_>, field: &Field<'_>) -> Option<Probe> 
     let mut own = [None, None];
     if field.scalar().is_some() {
         if let Some(path) = field.scalar().map(|scalar| &scalar.text).filter(|text| text.starts_with('/')) {
-            report.invalid(field, format!("a path needs its key: write `probe: {{http: {}}}`", shorten(path)));
+            report
+                .invalid(field, format!("a path must be set under `http`; write `probe: {{http: {}}}`", shorten(path)));
             return None;
         }
         read::word(report, field, &["tcp"])?;
@@ -79,7 +80,7 @@ pub(super) fn read(report: &mut Report<'_>, field: &Field<'_>) -> Option<Probe> 
     let ready = check(report, ready.as_ref(), &common, READY);
     let alive = check(report, alive.as_ref(), &common, ALIVE);
     if ready.is_none() && alive.is_none() {
-        report.invalid(field, "checks nothing: write `http: /health` with a path of the service, or `tcp: true`");
+        report.invalid(field, "the probe defines no check; set `http` to a path such as `/health`, or set `tcp: true`");
         return None;
     }
     Some(Probe { ready, alive, start_period_ms: milliseconds(start_period) })
@@ -99,7 +100,7 @@ fn check(
             None => report.keyed(field, &CHECK).iter().for_each(|(key, value)| own.read(report, key, value)),
         }
         if own.way.is_none() && common.way.is_none() {
-            report.invalid(field, "needs `http` or `tcp`, here or directly under `probe`");
+            report.invalid(field, "`http` or `tcp` is required, either here or directly under `probe`");
         }
     }
     Some(Check {
@@ -115,13 +116,13 @@ fn check(
 impl Given {
     fn read(&mut self, report: &mut Report<'_>, key: &str, field: &Field<'_>) {
         if matches!(key, "http" | "tcp") && self.way.is_some() {
-            report.invalid(field, "a check has `http` or `tcp`; remove one of them");
+            report.invalid(field, "`http` and `tcp` are mutually exclusive; remove one of them");
         }
         match key {
             "http" => {
                 let path = read::text(report, field).unwrap_or_default();
                 if !path.starts_with('/') || !is_word(&path) {
-                    report.wrong_type(field, "a path such as /health (without host and port)");
+                    report.wrong_type(field, "a path such as /health (without a host or port)");
                 }
                 self.way = Some(Some(path));
             }
@@ -135,7 +136,7 @@ impl Given {
             "host" => {
                 self.host = read::text(report, field);
                 if !self.host.as_deref().is_some_and(is_word) {
-                    report.wrong_type(field, "a host name such as shop.example.org");
+                    report.wrong_type(field, "a hostname such as shop.example.org");
                 }
             }
             "interval" => self.interval = time(report, field),

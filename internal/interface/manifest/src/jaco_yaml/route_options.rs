@@ -37,7 +37,10 @@ static CHANGES: Table = Table { scope: "jaco.routes.headers", keys: &[key("set")
 pub(super) fn read(report: &mut Report<'_>, key: &str, field: &Field<'_>, options: &mut RouteOptions) {
     match key {
         "allow" | "basic_auth" | "forward_auth" if field.is_off() => {
-            report.invalid(field, "is empty, which would let everybody in; fill it, or remove the key");
+            report.invalid(
+                field,
+                "must not be empty, because that would allow access to everyone; set a value or remove the key",
+            );
         }
         _ if field.is_off() => {}
         "allow" => options.allow = allow(report, field),
@@ -70,7 +73,7 @@ fn members<'a>(
 ) -> BTreeMap<&'static str, Field<'a>> {
     let found: BTreeMap<_, _> = report.keyed(field, table).into_iter().collect();
     for missing in needed.iter().filter(|key| found.get(**key).is_none_or(Field::is_off)) {
-        report.invalid(field, format!("has no `{missing}`"));
+        report.invalid(field, format!("`{missing}` is required"));
     }
     found
 }
@@ -81,7 +84,7 @@ fn list<'a>(report: &mut Report<'_>, field: &Field<'a>, limit: usize) -> Vec<(Fi
     if texts.len() > limit {
         report.too_large(field, "entries", limit);
     } else if texts.is_empty() && field.node.as_map().is_none() {
-        report.invalid(field, "needs at least one entry");
+        report.invalid(field, "must have at least one entry");
     }
     texts
 }
@@ -89,7 +92,7 @@ fn list<'a>(report: &mut Report<'_>, field: &Field<'a>, limit: usize) -> Vec<(Fi
 fn allow(report: &mut Report<'_>, field: &Field<'_>) -> Vec<IpNet> {
     let ranges = list(report, field, MAX_ENTRIES).into_iter().filter_map(|(item, text)| {
         let range = text.parse().or_else(|_| text.parse::<IpAddr>().map(IpNet::from));
-        range.map_err(|_| report.wrong_type(&item, "an address, or a range such as 192.0.2.0/24")).ok()
+        range.map_err(|_| report.wrong_type(&item, "an IP address or a CIDR range such as 192.0.2.0/24")).ok()
     });
     ranges.collect()
 }
@@ -113,8 +116,8 @@ fn users(report: &mut Report<'_>, field: &Field<'_>) -> BTreeMap<String, SecretT
             None => report.invalid(
                 &item,
                 format!(
-                    "must be `user:hash` as `htpasswd -nB user` prints it: bcrypt with a cost up to {MAX_COST}, and \
-                     each `$` written once"
+                    "must be `user:hash` as printed by `htpasswd -nB user`: a bcrypt hash with a cost of at most \
+                     {MAX_COST}, in which `$` is not doubled"
                 ),
             ),
         }
@@ -162,7 +165,10 @@ fn redirect(report: &mut Report<'_>, field: &Field<'_>) -> Option<Redirect> {
     if !host.is_some_and(|host| is_word(host) && !host.starts_with('/')) {
         report.wrong_type(keys.get("to")?, "a URL such as https://example.org");
     } else if keep_path && to.contains(['?', '#']) {
-        report.invalid(field, "no path can follow `?` or `#`; write `{to: …, keep_path: false}`");
+        report.invalid(
+            field,
+            "cannot append the request path to a URL that contains `?` or `#`; write `{to: …, keep_path: false}`",
+        );
     }
     let status = keys.get("status").and_then(|status| read::word(report, status, &["301", "302", "303", "307", "308"]));
     Some(Redirect { to, status: status.and_then(|status| status.parse().ok()).unwrap_or(308), keep_path })
@@ -173,7 +179,7 @@ fn permille(report: &mut Report<'_>, field: &Field<'_>) -> Option<u32> {
     let percent = read::text(report, field)?.strip_suffix('%').and_then(|number| number.trim().parse::<f64>().ok());
     let percent = percent.filter(|percent| (0.0..100.0).contains(percent));
     if percent.is_none() {
-        report.wrong_type(field, "a share below 100%, such as 5%");
+        report.wrong_type(field, "a percentage below 100%, such as 5%");
     }
     percent.map(|percent| (percent * 10.0).round() as u32)
 }
@@ -194,18 +200,18 @@ fn changes<V: Default + From<String>>(report: &mut Report<'_>, field: &Field<'_>
         if value.len() > MAX_TEXT || value.contains(char::is_control) {
             report.invalid(
                 set,
-                format!("the value of `{}` must be one line of at most {MAX_TEXT} bytes", shorten(&name)),
+                format!("the value of `{}` must be a single line of at most {MAX_TEXT} bytes", shorten(&name)),
             );
         } else if value == HIDDEN {
             report.invalid(
                 set,
-                format!("`jaco get deployment` shows {HIDDEN} instead of a secret; write the value itself"),
+                format!("{HIDDEN} is what `jaco get deployment` prints instead of a secret; use the actual value"),
             );
         }
         changes.set.insert(header_name(report, set, &name), value.into());
     }
     if changes.set.len() > MAX_HEADERS {
-        report.too_large(set, "header fields", MAX_HEADERS);
+        report.too_large(set, "headers", MAX_HEADERS);
     }
     changes
 }
@@ -218,9 +224,9 @@ fn header_names(report: &mut Report<'_>, field: Option<&Field<'_>>) -> Vec<Strin
 fn header_name(report: &mut Report<'_>, field: &Field<'_>, name: &str) -> String {
     let name = name.to_ascii_lowercase();
     if name.len() > 128 || !name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte)) {
-        report.invalid(field, "the name of a header field has only letters, digits, `-` and `_`");
+        report.invalid(field, "a header name may contain only letters, digits, `-` and `_`");
     } else if FIXED_HEADERS.contains(&name.as_str()) {
-        report.invalid(field, format!("the header field `{name}` belongs to the ingress and cannot be changed"));
+        report.invalid(field, format!("header `{name}` is managed by the ingress and cannot be changed"));
     }
     name
 }

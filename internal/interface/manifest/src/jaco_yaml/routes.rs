@@ -76,12 +76,12 @@ fn route(report: &mut Report<'_>, field: &Field<'_>, acme: bool) -> Option<Route
     }
     for needed in ["domain", "service", "port"] {
         if !given.contains(&needed) {
-            report.invalid(field, format!("the route has no `{needed}`"));
+            report.invalid(field, format!("the route requires `{needed}`"));
         }
     }
     let needs_requests = given.iter().find(|key| !["domain", "service", "port", "tls", "allow"].contains(key));
     if let (RouteTls::Passthrough, Some(key)) = (tls, needs_requests) {
-        report.invalid(field, format!("with `tls: passthrough` the ingress sees no requests; remove `{key}`"));
+        report.invalid(field, format!("with `tls: passthrough`, the ingress cannot inspect requests; remove `{key}`"));
     }
     let spec = RouteSpec { domain: domain?, path: path?, service: service?, port: port?, tls, strip_path, options };
     let own_url = format!("{}://{}", if spec.tls == RouteTls::Off { "http" } else { "https" }, spec.domain);
@@ -90,7 +90,8 @@ fn route(report: &mut Report<'_>, field: &Field<'_>, acme: bool) -> Option<Route
     }) {
         report.invalid(
             field,
-            "the route redirects to itself; remove `redirect`: with a certificate, HTTP is redirected to HTTPS anyway",
+            "the route redirects to itself; remove `redirect`, because a domain with a certificate already \
+             redirects HTTP to HTTPS",
         );
     }
     Some(Route { spec, spot: field.spot() })
@@ -107,12 +108,12 @@ fn normal_path(report: &mut Report<'_>, field: &Field<'_>) -> Option<String> {
     };
     let prefix = text.strip_suffix("/*").unwrap_or(&text).trim_end_matches('/');
     if !text.starts_with('/') {
-        report.invalid(field, format!("a path starts with `/`: write {:?}", shorten(&format!("/{text}"))));
+        report.invalid(field, format!("a path must start with `/`; write {:?}", shorten(&format!("/{text}"))));
         return None;
     }
     let strange = |c: char| c.is_whitespace() || c.is_control() || matches!(c, '?' | '#' | '*' | '\\');
     if prefix.contains("//") || prefix.split('/').any(|part| matches!(part, "." | "..")) || prefix.contains(strange) {
-        report.invalid(field, format!("{:?} is no path prefix; write it like `/api`", shorten(&text)));
+        report.invalid(field, format!("{:?} is not a valid path prefix; use a prefix such as `/api`", shorten(&text)));
         return None;
     }
     Some(prefix.to_owned())
@@ -125,14 +126,17 @@ fn check_unique(report: &mut Report<'_>, routes: &[Route]) {
     for Route { spec, spot } in routes {
         if paths.insert((&spec.domain, &spec.path), ()).is_some() {
             if spec.path.is_empty() {
-                let message = format!("{} has two routes without a path; give one of them a `path`", spec.domain);
+                let message = format!("{} has two routes without a path; add a `path` to one of them", spec.domain);
                 report.error(ErrorCode::RouteMultipleCatchall, spot, message);
             } else {
-                report.invalid(spot, format!("{}{} is routed twice; remove one of them", spec.domain, spec.path));
+                report.invalid(spot, format!("duplicate route for {}{}; remove one of them", spec.domain, spec.path));
             }
         }
         if *modes.entry(&spec.domain).or_insert(spec.tls) != spec.tls {
-            let message = format!("the routes of {} differ in `tls`; a domain has one mode", spec.domain);
+            let message = format!(
+                "the routes for {} use different `tls` modes; use the same mode for all routes of a domain",
+                spec.domain
+            );
             report.error(ErrorCode::RouteTlsMixed, spot, message);
         }
         if spec.strip_path && spec.path.is_empty() {

@@ -17,7 +17,7 @@ const MOST_PER_OWNER: i64 = 5_000;
 const ROUTE_PORT: u16 = 49983;
 
 pub(crate) const NO_TEMPLATES: &str =
-    "`sandboxes` needs `templates`, such as `templates: {base: {image: python:3.13}}`";
+    "`sandboxes` requires `templates`, such as `templates: {base: {image: python:3.13}}`";
 
 /// An entry of `sandboxes.templates`.
 #[derive(Debug, Clone)]
@@ -81,7 +81,7 @@ pub(super) fn read(report: &mut Report<'_>, field: &Field<'_>, acme: bool) -> (V
 fn wildcard(report: &mut Report<'_>, field: &Field<'_>) -> Option<Domain> {
     let domain = Domain::new(&format!("*.{}", read::text(report, field)?.to_ascii_lowercase())).ok();
     if domain.is_none() {
-        report.wrong_type(field, "one name such as sandboxes.example.net, without `*.`");
+        report.wrong_type(field, "a domain name such as sandboxes.example.net, without `*.`");
     }
     domain
 }
@@ -141,16 +141,16 @@ fn problem(template: &SandboxTemplate) -> Option<(&'static [&'static str], &'sta
     } else if template.nano_cpus < 10_000_000 {
         Some((&["cpus"], "`cpus` must be at least 0.01"))
     } else if template.home_bytes == 0 || template.tmp_bytes == 0 {
-        Some((&["home_size", "tmp_size"], "`home_size` and `tmp_size` must be above 0"))
+        Some((&["home_size", "tmp_size"], "`home_size` and `tmp_size` must be greater than 0"))
     } else if template.home_bytes.saturating_add(template.tmp_bytes) >= template.memory_bytes {
         Some((
             &["home_size", "tmp_size"],
-            "`home_size` and `tmp_size` are part of `memory`; raise that above their sum",
+            "`home_size` and `tmp_size` count toward `memory`; set `memory` higher than their sum",
         ))
     } else if template.ttl_ms == 0 || template.ttl_ms > template.max_ttl_ms {
-        Some((&["ttl", "max_ttl"], "`ttl` must be above 0 and at most `max_ttl`, which is 24h unless it is set"))
+        Some((&["ttl", "max_ttl"], "`ttl` must be greater than 0 and at most `max_ttl`, which defaults to 24h"))
     } else if template.runtime.as_ref().is_some_and(String::is_empty) {
-        Some((&["runtime"], "`runtime` is empty; name one, such as runsc"))
+        Some((&["runtime"], "`runtime` is empty; specify a runtime such as runsc"))
     } else {
         None
     }
@@ -169,10 +169,16 @@ fn egress(report: &mut Report<'_>, field: &Field<'_>) -> Egress {
             ("none", _) if items.len() == 1 => {}
             ("internet", _) => egress.internet = true,
             (_, Some(range)) if range.network().is_link_local() => {
-                report.invalid(item, "no sandbox may reach link-local addresses, where clouds hand out keys");
+                report.invalid(
+                    item,
+                    "sandboxes cannot access link-local addresses, because cloud metadata endpoints expose \
+                     credentials there",
+                );
             }
             (_, Some(range)) => egress.ranges.push(range.trunc()),
-            (_, None) => report.wrong_type(item, "`none` alone, `internet`, or an IPv4 range such as 203.0.113.0/24"),
+            (_, None) => {
+                report.wrong_type(item, "`none` on its own, `internet`, or an IPv4 range such as 203.0.113.0/24")
+            }
         }
     }
     egress.ranges.sort();

@@ -65,7 +65,7 @@ pub(super) fn read(report: &mut Report<'_>, field: &Field<'_>) -> Vec<ServiceOve
         if names.insert(service.name.clone()) {
             services.push(service);
         } else {
-            report.invalid(&item, format!("the service `{}` is listed twice; join the two entries", service.name));
+            report.invalid(&item, format!("service `{}` is listed twice; merge the two entries", service.name));
         }
     }
     services
@@ -116,10 +116,10 @@ fn service(report: &mut Report<'_>, field: &Field<'_>) -> Option<ServiceOverride
         }
     }
     if autoscale.is_some() && replicas.is_some() {
-        report.invalid(field, "`autoscale` chooses the number of replicas; remove `replicas`");
+        report.invalid(field, "`autoscale` controls the replica count; remove `replicas`");
     }
     if !has_name {
-        report.invalid(field, "the entry has no `name`");
+        report.invalid(field, "`name` is required");
     }
     let placement = placement(report, field, mode, hosts);
     if placement == Some(Placement::Global) && replicas.is_some() {
@@ -153,7 +153,7 @@ fn hosts(report: &mut Report<'_>, field: &Field<'_>) -> Vec<Hostname> {
     let mut hosts: Vec<Hostname> = Vec::new();
     for (item, text) in read::texts(report, field, false) {
         match Hostname::new(text) {
-            Ok(host) if hosts.contains(&host) => report.invalid(&item, format!("the host `{host}` is listed twice")),
+            Ok(host) if hosts.contains(&host) => report.invalid(&item, format!("host `{host}` is listed twice")),
             Ok(host) => hosts.push(host),
             Err(problem) => report.invalid(&item, problem.to_string()),
         }
@@ -170,11 +170,11 @@ fn placement(
     match (mode, hosts) {
         (Some("hosts"), Some(hosts)) if !hosts.is_empty() => Some(Placement::Hosts(hosts)),
         (Some("hosts"), _) => {
-            report.invalid(field, "`placement: hosts` needs a list of `hosts`");
+            report.invalid(field, "`placement: hosts` requires a `hosts` list");
             None
         }
         (mode, Some(_)) => {
-            report.invalid(field, "`hosts` needs `placement: hosts`");
+            report.invalid(field, "`hosts` requires `placement: hosts`");
             mode.and_then(without_hosts)
         }
         (mode, None) => mode.and_then(without_hosts),

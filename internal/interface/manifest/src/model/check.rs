@@ -37,7 +37,7 @@ fn dependencies(report: &mut Report<'_>, services: &BTreeMap<ServiceName, Servic
                 report.error(
                     ErrorCode::UnknownDependsOnService,
                     spot,
-                    format!("there is no service `{target}`, or its profile is not active{hint}"),
+                    format!("service `{target}` is not defined, or its profile is not active{hint}"),
                 );
             }
         }
@@ -123,7 +123,7 @@ fn report_cycle(
     report.error(
         ErrorCode::InvalidDependsOn,
         spot,
-        format!("the services wait for each other: {}", names.join(" -> ")),
+        format!("dependency cycle between services: {}", names.join(" -> ")),
     );
 }
 
@@ -135,14 +135,15 @@ fn ports(report: &mut Report<'_>, services: &BTreeMap<ServiceName, ServiceWithOv
         for port in &placed.draft.ports {
             let label = format!("{}/{}", port.host, port.protocol.as_str());
             if is_ingress_port(port.protocol, port.host) {
-                let message = "the ingress shares the host ports 80 and 443: the service gets the traffic of every domain that has no route";
+                let message = "host ports 80 and 443 are shared with the ingress; the service receives the traffic \
+                               for every domain that has no route";
                 report.note("ports.ingress", &port.spot, message);
             } else if options.daemon_ports.contains(&port.host) && !matches!(port.host, HTTP_PORT | HTTPS_PORT) {
-                let message = format!("the host port {label} belongs to JACO itself: publish another one");
+                let message = format!("host port {label} is reserved by JACO; publish a different port");
                 report.refused_as(ErrorCode::ReservedPort, "ports.reserved", &port.spot, message);
             }
             if let Some(owner) = owners.insert((port.protocol, port.host), name) {
-                let message = format!("the host port {label} is published twice (also by `{owner}`)");
+                let message = format!("host port {label} is already published by `{owner}`");
                 report.refused_as(ErrorCode::PortConflict, "ports.conflict", &port.spot, message);
             }
         }
@@ -163,7 +164,8 @@ fn replicas(report: &mut Report<'_>, root: &Field<'_>, services: &BTreeMap<Servi
                 ErrorCode::ReplicasExceedPinnedHosts,
                 &placed.spot,
                 format!(
-                    "{count} replicas do not fit {} hosts, one on each; add hosts or lower `replicas`",
+                    "cannot place {count} replicas on {} hosts, because each host runs only one; add hosts or lower \
+                     `replicas`",
                     hosts.len()
                 ),
             );
@@ -190,16 +192,19 @@ fn container_names(report: &mut Report<'_>, jaco: &JacoFile, services: &BTreeMap
             report.refused(
                 "container_name.replicas",
                 spot,
-                "a container name belongs to one container, and the service has several replicas; remove \
-                 `container_name`",
+                "a container name must be unique, but the service has multiple replicas; remove `container_name`",
             );
         }
         if let Some(owner) = owners.insert(container_name, name) {
-            let message = format!("the service `{owner}` has the same `container_name`");
+            let message = format!("service `{owner}` uses the same `container_name`");
             report.error(ErrorCode::NameConflict, spot, message);
         }
         if ids.contains(container_name) {
-            report.error(ErrorCode::NameConflict, spot, "is the name of a replica of this deployment; choose another");
+            report.error(
+                ErrorCode::NameConflict,
+                spot,
+                "the name is already used by a replica of this deployment; choose a different name",
+            );
         }
     }
     report.set_service(None);
@@ -236,13 +241,13 @@ fn routes(
         match services.get(service) {
             None => {
                 let hint = report.hint(service.as_str(), services.keys().map(ServiceName::as_str));
-                let message = format!("the compose file has no service `{service}`{hint}");
+                let message = format!("service `{service}` is not defined in the compose file{hint}");
                 report.error(ErrorCode::UnknownService, &route.spot, message);
             }
             Some(placed) if placed.draft.network_mode.is_some() => {
                 report.invalid(
                     &route.spot,
-                    format!("the service `{service}` uses `network_mode` and cannot be routed to"),
+                    format!("cannot route to service `{service}`, because it uses `network_mode`"),
                 );
             }
             Some(_) => {}

@@ -50,7 +50,7 @@ fn attachment(report: &mut Report<'_>, field: &Field<'_>) -> NetworkAttachment {
 pub(crate) fn engine_options(report: &mut Report<'_>, field: &Field<'_>, feature: &str) {
     for (name, value) in read::pairs(report, field) {
         if name.starts_with("com.docker.network.") {
-            report.note(feature, field, "the engine's own network options have no effect");
+            report.note(feature, field, "Docker's built-in network options have no effect");
         } else if value.is_some_and(|value| !value.is_empty()) {
             report.not_yet("network.driver_opts.other", field, format!("remove the option `{name}`"));
         }
@@ -74,12 +74,12 @@ pub(crate) fn network_mode(report: &mut Report<'_>, field: &Field<'_>, draft: &m
         foreign if foreign.starts_with("container:") => report.refused(
             "network_mode.container",
             field,
-            "names a container outside the deployment, whose node is unknown; use `service:<name>`",
+            "cannot refer to a container outside the deployment, because its node is unknown; use `service:<name>`",
         ),
         _ => report.refused(
             "network_mode.other",
             field,
-            "can only be `none`, `host` or `service:<name>`; leave it out, and use `networks` to choose networks",
+            "must be `none`, `host` or `service:<name>`; to choose networks, remove the key and use `networks`",
         ),
     }
 }
@@ -104,7 +104,10 @@ pub(crate) fn without_own_network(report: &mut Report<'_>, draft: &mut Draft) {
                 ("extra_hosts", container.extra_hosts.is_empty()),
             ];
             for (key, _) in keys.into_iter().filter(|(_, is_absent)| !is_absent) {
-                report.invalid(spot, format!("the service uses the network of `{owner}`; move its `{key}` there"));
+                report.invalid(
+                    spot,
+                    format!("the service shares the network of `{owner}`; move `{key}` to that service"),
+                );
             }
         }
     }
@@ -120,7 +123,7 @@ pub(crate) fn links(report: &mut Report<'_>, field: &Field<'_>, draft: &mut Draf
                 draft.container.links.retain(|(_, taken)| taken != alias);
                 draft.container.links.push((name, alias.to_owned()));
             }
-            Ok(_) => report.invalid(&item, "is not `service` or `service:alias`"),
+            Ok(_) => report.invalid(&item, "must be `service` or `service:alias`"),
             Err(problem) => report.invalid(&item, problem.to_string()),
         }
     }
@@ -139,7 +142,7 @@ pub(crate) fn shared_namespace(report: &mut Report<'_>, key: &str, field: &Field
         report.refused(
             &format!("{key}.container"),
             field,
-            "names a container outside the deployment, whose node is unknown; use `service:<name>`",
+            "cannot refer to a container outside the deployment, because its node is unknown; use `service:<name>`",
         );
     } else if !own.contains(&mode.as_str()) {
         report.wrong_type(field, &format!("one of {}, service:<name>", own.join(", ")));

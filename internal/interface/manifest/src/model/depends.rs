@@ -41,7 +41,7 @@ fn condition(report: &mut Report<'_>, field: &Field<'_>) -> DependencyCondition 
         Some("service_completed_successfully") => DependencyCondition::Completed,
         Some(other) => {
             let message = format!(
-                "there is no condition {:?}; use service_started, service_healthy or service_completed_successfully",
+                "unknown condition {:?}; use service_started, service_healthy or service_completed_successfully",
                 crate::reading::report::shorten(other)
             );
             report.error(ErrorCode::UnsupportedDependsOnCondition, field, message);

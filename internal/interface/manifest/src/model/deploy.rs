@@ -34,8 +34,8 @@ fn mode(report: &mut Report<'_>, field: &Field<'_>, draft: &mut Draft) {
         Some(_) => report.not_yet(
             "deploy.mode.job",
             field,
-            "remove it, and write `restart: on-failure`: the service then runs until it succeeds; or list it under \
-             `jobs` in jaco.yaml",
+            "remove the key and set `restart: on-failure` to run the service until it succeeds, or list the service \
+             under `jobs` in jaco.yaml",
         ),
     }
 }
@@ -105,7 +105,7 @@ fn generic_resources(report: &mut Report<'_>, field: &Field<'_>) -> Amounts {
                 Some((kind, count)) => *amounts.entry(kind).or_default() += u64::from(count),
                 None => report.invalid(
                     &discrete,
-                    "needs a `value`, and a `kind` that nodes have under `resources` in jacod.yaml, such as `gpu`",
+                    "requires a `value` and a `kind`, such as `gpu`, that nodes list under `resources` in jacod.yaml",
                 ),
             }
         }

@@ -31,7 +31,7 @@ fn short(report: &mut Report<'_>, field: &Field<'_>, text: &str) -> Option<Devic
         [host, container] => (*host, *container, "rwm"),
         [host, container, permissions] => (*host, *container, *permissions),
         _ => {
-            report.invalid(field, "is not `host[:container[:permissions]]`");
+            report.invalid(field, "must be `host[:container[:permissions]]`");
             return None;
         }
     };
@@ -51,7 +51,7 @@ fn long(report: &mut Report<'_>, field: &Field<'_>) -> Option<DeviceMapping> {
         }
     }
     let Some(source) = source else {
-        report.invalid(field, "has no `source`");
+        report.invalid(field, "`source` is required");
         return None;
     };
     let target = target.unwrap_or_else(|| source.clone());
@@ -70,19 +70,15 @@ fn mapping(
     permissions: &str,
 ) -> Option<DeviceMapping> {
     if !host.starts_with('/') && host.contains('=') {
-        report.refused(
-            "devices.cdi",
-            field,
-            "CDI device names are not offered; give the path of the device, or use `gpus`",
-        );
+        report.refused("devices.cdi", field, "CDI device names are not supported; use the device path or `gpus`");
         return None;
     }
     if !host.starts_with('/') || !container.starts_with('/') {
-        report.invalid(field, "both paths of a device must be absolute");
+        report.invalid(field, "the host path and the container path of a device must be absolute");
         return None;
     }
     if !is_permissions(permissions) {
-        report.invalid(field, "the permissions are letters of `rwm`");
+        report.invalid(field, "device permissions must be a combination of the letters `rwm`");
         return None;
     }
     Some(DeviceMapping { host: host.to_owned(), container: container.to_owned(), permissions: permissions.to_owned() })
@@ -124,11 +120,11 @@ fn request(report: &mut Report<'_>, field: &Field<'_>, gpu: bool) -> Option<Devi
         capabilities.push("gpu".to_owned());
     }
     if capabilities.is_empty() {
-        report.invalid(field, "has no `capabilities`; write `capabilities: [gpu]`");
+        report.invalid(field, "`capabilities` is required, such as `capabilities: [gpu]`");
         return None;
     }
     if count.is_some() && !request.device_ids.is_empty() {
-        report.invalid(field, "has both `count` and `device_ids`; remove one of them");
+        report.invalid(field, "`count` and `device_ids` are mutually exclusive; remove one of them");
         return None;
     }
     request.count = if request.device_ids.is_empty() { count.unwrap_or(-1) } else { 0 };

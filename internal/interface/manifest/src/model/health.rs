@@ -26,12 +26,12 @@ pub(crate) fn read(report: &mut Report<'_>, field: &Field<'_>) -> Option<Healthc
             "retries" => {
                 check.retries = read::integer(report, &value, 0, i64::from(u32::MAX)).and_then(|n| n.try_into().ok());
             }
-            other => report.invalid(&value, format!("no reader for `{other}`")),
+            other => report.invalid(&value, format!("no parser for key `{other}`")),
         }
     }
     if disable {
         if has_test && check.test != HealthTest::None {
-            report.invalid(field, "has both `disable: true` and a `test`; remove one of them");
+            report.invalid(field, "`disable: true` and `test` are mutually exclusive; remove one of them");
         }
         return Some(Healthcheck { test: HealthTest::None, ..Healthcheck::default() });
     }
@@ -61,7 +61,7 @@ fn test(report: &mut Report<'_>, field: &Field<'_>) -> HealthTest {
     for item in report.items(field) {
         match item.scalar() {
             Some(word) if !item.is_null() => words.push(word.text.clone()),
-            Some(_) | None => report.wrong_type(&item, "a text"),
+            Some(_) | None => report.wrong_type(&item, "a string"),
         }
     }
     match words.split_first() {
@@ -74,7 +74,7 @@ fn test(report: &mut Report<'_>, field: &Field<'_>) -> HealthTest {
             HealthTest::Command(["/bin/sh", "-c"].into_iter().map(str::to_owned).chain(rest.iter().cloned()).collect())
         }
         Some(_) => {
-            report.invalid(field, "must begin with CMD, CMD-SHELL or NONE, and name what to run");
+            report.invalid(field, "must be NONE, or CMD or CMD-SHELL followed by a command");
             HealthTest::Image
         }
     }

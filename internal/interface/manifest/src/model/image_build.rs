@@ -59,11 +59,11 @@ pub(super) fn required(report: &mut Report<'_>, field: &Field<'_>, declared: Opt
                 }
             }
             // Unreachable as long as the key table test passes. Rejecting the key is safer than ignoring it.
-            _ => report.invalid(&value, format!("no reader for `{key}`")),
+            _ => report.invalid(&value, format!("no parser for key `{key}`")),
         }
     }
     if dockerfiles.len() > 1 {
-        report.invalid(field, "has both `dockerfile` and `dockerfile_inline`; remove one of them");
+        report.invalid(field, "`dockerfile` and `dockerfile_inline` are mutually exclusive; remove one of them");
     }
     spec.dockerfile = dockerfiles.pop().unwrap_or(BuildSpec::default().dockerfile);
     check(report, field, spec);
@@ -103,12 +103,15 @@ fn additional_contexts(report: &mut Report<'_>, field: &Field<'_>) -> BTreeMap<S
     let mut contexts = BTreeMap::new();
     for (name, text) in pairs {
         let Some(text) = text.filter(|text| !text.is_empty() && BuildSpec::is_context_name(&name)) else {
-            report.invalid(field, format!("{name:.80?} must be named like a stage or an image, and have a value"));
+            report.invalid(
+                field,
+                format!("additional context {name:.80?} must have a valid stage or image name, and a value"),
+            );
             continue;
         };
         let context = if let Some(service) = text.strip_prefix("service:") {
             let Ok(service) = ServiceName::new(service) else {
-                report.invalid(field, format!("`{name}` has no name of a service after `service:`"));
+                report.invalid(field, format!("`{name}` requires a valid service name after `service:`"));
                 continue;
             };
             AdditionalContext::Service(service)
@@ -129,11 +132,12 @@ fn context(report: &mut Report<'_>, field: &Field<'_>, text: String) -> BuildCon
         return BuildContext::Directory(normal(&url));
     }
     if !matches!(scheme, "https" | "http" | "git") {
-        let text = "the node has no key for SSH, and knows https://, http:// and git:// only; use such a URL, or a \
-                    directory with a clone";
+        let text = "only https://, http:// and git:// URLs are supported, because the node has no SSH key; use such \
+                    a URL or a local clone";
         report.refused("build.context.scheme", field, text);
     } else if rest.split('/').next().is_some_and(|authority| authority.contains('@')) {
-        let text = "a login in the URL would be visible on the node; pass it as the build's secret `GIT_AUTH_TOKEN`";
+        let text =
+            "credentials in the URL would be visible on the node; pass them in the build secret `GIT_AUTH_TOKEN`";
         report.refused("build.context.login", field, text);
     }
     BuildContext::Url(url)
@@ -157,7 +161,7 @@ fn settings_of(report: &mut Report<'_>, field: &Field<'_>) -> impl Iterator<Item
         report.invalid(field, "a name must not contain `=`");
     }
     if pairs.iter().any(|(name, value)| name.len() + value.as_ref().map_or(0, String::len) > MAX_VALUE_BYTES) {
-        report.too_large(field, "bytes in one entry", MAX_VALUE_BYTES);
+        report.too_large(field, "bytes per entry", MAX_VALUE_BYTES);
     }
     pairs.into_iter()
 }
@@ -168,7 +172,11 @@ fn network(report: &mut Report<'_>, field: &Field<'_>) -> BuildNetwork {
         Some("none") => BuildNetwork::None,
         Some("host") => BuildNetwork::Host,
         Some(_) => {
-            report.refused("build.network.named", field, "a build joins no network; use `default`, `none` or `host`");
+            report.refused(
+                "build.network.named",
+                field,
+                "a build cannot join a named network; use `default`, `none` or `host`",
+            );
             BuildNetwork::Default
         }
     }
@@ -200,17 +208,19 @@ fn secret(
         match setting {
             "source" => key = read::text(report, &value),
             "target" => id = read::text(report, &value),
-            _ => report.note("build.secrets.owner", &value, "has no effect: set it in the Dockerfile's `--mount`"),
+            _ => {
+                report.note("build.secrets.owner", &value, "has no effect; set it in the Dockerfile's `--mount` option")
+            }
         }
     }
     let Some(key) = key else {
-        report.invalid(field, "has no `source`");
+        report.invalid(field, "`source` is required");
         return None;
     };
     let id = id.unwrap_or_else(|| key.clone());
     // The builder parses the ID from a comma-separated list, so a comma or a quote could inject another option.
     if !id.chars().all(|c| c.is_ascii_alphanumeric() || "_.-/".contains(c)) {
-        report.invalid(field, "the id of a build's secret has letters, digits, `_`, `.`, `-` and `/` only");
+        report.invalid(field, "a build secret ID may contain only letters, digits, `_`, `.`, `-` and `/`");
     }
     let Some(declaration) = declared.and_then(|secrets| secrets.get(&key)) else {
         report.invalid(field, format!("`secrets.{key}` is not declared at the top level"));
@@ -219,14 +229,15 @@ fn secret(
     let text = |setting| declaration.get(setting).and_then(Node::as_str).map(str::to_owned);
     let source = text("file").map(SecretSource::File).or_else(|| text("environment").map(SecretSource::Environment));
     if source.is_none() {
-        report.refused("build.secrets.external", field, "a build takes its secrets from a `file` or an `environment`");
+        report.refused("build.secrets.external", field, "a build secret must be defined with `file` or `environment`");
     }
     Some((id, key, source?))
 }
 
 fn check(report: &mut Report<'_>, field: &Field<'_>, build: &BuildSpec) {
     if build.args.contains_key(BuildSpec::CACHE_NAMESPACE) {
-        let text = format!("JACO sets `{}` itself, to keep deployments apart; remove it", BuildSpec::CACHE_NAMESPACE);
+        let text =
+            format!("JACO sets `{}` to isolate deployments from each other; remove it", BuildSpec::CACHE_NAMESPACE);
         report.refused("build.args.cache_namespace", field, text);
     }
     let is_in_context = match &build.dockerfile {
@@ -234,8 +245,8 @@ fn check(report: &mut Report<'_>, field: &Field<'_>, build: &BuildSpec) {
         Dockerfile::Inline(_) => false,
     };
     if matches!(build.context, BuildContext::Url(_)) && !is_in_context {
-        let text =
-            "with a URL as context the Dockerfile must be a file of that context; or use a directory with a clone";
+        let text = "if the build context is a URL, the Dockerfile must be a file in that context; alternatively, \
+                    use a local clone";
         report.refused("build.dockerfile.with_url", field, text);
     }
 }

@@ -24,12 +24,12 @@ pub(super) fn read(report: &mut Report<'_>, field: &Field<'_>) -> Option<FixedSu
             "driver" if read::text(report, &child).is_none_or(|driver| driver == "default") => {}
             "config" | "options" if child.is_off() => {}
             "driver" | "options" => {
-                report.refused("network.ipam.driver", &child, "other address drivers are not offered; remove it")
+                report.refused("network.ipam.driver", &child, "custom IPAM drivers are not supported; remove the key")
             }
             "config" => {
                 for item in report.items(&child) {
                     if config(report, &item).and_then(|subnet| fixed.replace(subnet)).is_some() {
-                        report.invalid(&item, "a network has one IPv4 subnet; remove this one");
+                        report.invalid(&item, "a network can have only one IPv4 subnet; remove this one");
                     }
                 }
             }
@@ -47,19 +47,21 @@ fn config(report: &mut Report<'_>, field: &Field<'_>) -> Option<FixedSubnet> {
         let child = field.child(entry);
         match entry.key.as_str() {
             key @ ("subnet" | "gateway" | "ip_range") => drop(keys.insert(key, child)),
-            "aux_addresses" => {
-                report.not_yet("network.ipam.aux_addresses", &child, "keep addresses free with `ip_range`")
-            }
+            "aux_addresses" => report.not_yet(
+                "network.ipam.aux_addresses",
+                &child,
+                "use `ip_range` to keep addresses from being allocated",
+            ),
             key if key.starts_with("x-") => {}
             key => report.unknown_key(&child, key, ["subnet", "gateway", "ip_range", "aux_addresses"]),
         }
     }
     if !keys.is_empty() && !keys.contains_key("subnet") {
-        report.invalid(field, "`gateway` and `ip_range` need a `subnet`");
+        report.invalid(field, "`gateway` and `ip_range` require `subnet`");
     }
     let IpNet::V4(subnet) = parsed::<IpNet>(report, keys.get("subnet")?, "a subnet such as 172.28.0.0/24")?.trunc()
     else {
-        report.note("network.ipam.ipv6", field, "an IPv6 subnet has no effect: containers have IPv4");
+        report.note("network.ipam.ipv6", field, "an IPv6 subnet has no effect, because containers use only IPv4");
         return None;
     };
     let gateway =
@@ -68,7 +70,8 @@ fn config(report: &mut Report<'_>, field: &Field<'_>) -> Option<FixedSubnet> {
         keys.get("ip_range").and_then(|value| parsed(report, value, "an IPv4 subnet")).unwrap_or(subnet).trunc();
     if !subnet.network().is_private() || !subnet.broadcast().is_private() || subnet.prefix_len() > LONGEST_PREFIX {
         let text = format!(
-            "every node would route {subnet} here; use a part of 10.0.0.0/8, 172.16.0.0/12 or 192.168.0.0/16, /30 or larger"
+            "every node would route {subnet} to this network; use a /30 or larger subnet of 10.0.0.0/8, \
+             172.16.0.0/12 or 192.168.0.0/16"
         );
         report.refused("network.ipam.public", field, text);
     } else if !is_host_of(subnet, gateway) || !subnet.contains(&ip_range) {
@@ -77,7 +80,7 @@ fn config(report: &mut Report<'_>, field: &Field<'_>) -> Option<FixedSubnet> {
         report.note(
             "network.ipam",
             field,
-            "a network with a fixed subnet exists on one node, and its services run there together",
+            "a network with a fixed subnet exists on only one node, so all of its services run on that node",
         );
     }
     Some(FixedSubnet { subnet, gateway, ip_range })
@@ -96,13 +99,14 @@ pub(super) fn check_addresses(
         };
         let problem = match networks.get(key).and_then(|network| network.fixed) {
             None => format!(
-                "{address} needs a subnet under `networks.{key}.ipam.config`; or remove it, and use the service's name"
+                "{address} requires a subnet under `networks.{key}.ipam.config`; add one, or remove the address and \
+                 use the service name"
             ),
             Some(fixed) if !is_host_of(fixed.subnet, address) => {
-                format!("{address} is no address of the subnet {}", fixed.subnet)
+                format!("{address} is not a host address in subnet {}", fixed.subnet)
             }
             Some(fixed) if fixed.gateway == address || !taken.insert(address) => {
-                format!("{address} belongs to the gateway or another service")
+                format!("{address} is already used by the gateway or another service")
             }
             Some(_) => continue,
         };

@@ -20,10 +20,10 @@ pub(super) fn warn(report: &mut Report<'_>, services: &BTreeMap<ServiceName, Ser
     if names.is_empty() {
         return;
     }
-    let more = if names.len() > NAMED { " and more" } else { "" };
+    let more = if names.len() > NAMED { " and others" } else { "" };
     let message = format!(
-        "a proxy finds {}{more} by their labels only on its own node; write routes in jaco.yaml in its place, or put all of \
-         them on one node with `placement: hosts`",
+        "a label-based proxy discovers {}{more} only if they run on its own node; replace it with routes in \
+         jaco.yaml, or run all of them on one node with `placement: hosts`",
         names.get(..NAMED).unwrap_or(&names).join(", ")
     );
     report.warn("labels.proxy", &draft.spot, message);

@@ -72,7 +72,7 @@ fn hook(report: &mut Report<'_>, field: &Field<'_>) -> Hook {
         }
     }
     if hook.command.is_empty() {
-        report.invalid(field, "the hook has no `command`");
+        report.invalid(field, "the hook requires a `command`");
     }
     hook
 }

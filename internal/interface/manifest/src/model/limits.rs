@@ -116,8 +116,8 @@ fn compare_older<T: PartialEq>(
             "limits.overridden",
             spot,
             format!(
-                "`{key}` has no effect, as `deploy.resources` is there and wins as a whole; write it as \
-                 `deploy.resources.{path}`"
+                "`{key}` has no effect, because `deploy.resources` overrides all older resource keys; use \
+                 `deploy.resources.{path}` instead"
             ),
         ),
     }

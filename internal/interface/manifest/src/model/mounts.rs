@@ -25,7 +25,7 @@ pub(crate) fn read(report: &mut Report<'_>, field: &Field<'_>, draft: &mut Draft
             && !*read_only
             && is_time_zone_path(source)
         {
-            report.note("bind.time_zone", &item, "the time zone of the node is mounted read-only");
+            report.note("bind.time_zone", &item, "the node's time zone data is mounted read-only");
             *read_only = true;
         }
         if let (Mount::Bind { source, .. }, Some(_)) = (&mount, item.scalar()) {
@@ -60,13 +60,14 @@ fn short(report: &mut Report<'_>, field: &Field<'_>, text: &str) -> Option<Mount
         _ => {
             report.invalid(
                 field,
-                "is not `source:target` or `source:target:options`; use the long form for unusual paths",
+                "must be `source:target` or `source:target:options`; use the long syntax for paths that contain a \
+                 colon",
             );
             return None;
         }
     };
     if source.is_some_and(str::is_empty) || target.is_empty() {
-        report.invalid(field, "has an empty part; is a variable not set?");
+        report.invalid(field, "the source or target is empty; check for an unset variable");
         return None;
     }
     if !read::container_path(report, field, target) {
@@ -83,7 +84,7 @@ fn short(report: &mut Report<'_>, field: &Field<'_>, text: &str) -> Option<Mount
     if source.starts_with('/') {
         let source = bind_source(report, field, source)?;
         if options.nocopy {
-            report.note("volumes.options", field, "the option \"nocopy\" has no effect on a path of the node");
+            report.note("volumes.options", field, "option \"nocopy\" has no effect on a bind mount");
         }
         let propagation = options.propagation;
         return Some(Mount::Bind {
@@ -96,7 +97,7 @@ fn short(report: &mut Report<'_>, field: &Field<'_>, text: &str) -> Option<Mount
     }
     let source = volume_name(report, field, source)?;
     if let Some(propagation) = &options.propagation {
-        report.note("volumes.options", field, format!("the option {propagation:?} has no effect on a volume"));
+        report.note("volumes.options", field, format!("option {propagation:?} has no effect on a volume"));
     }
     Some(Mount::Volume { source, target, read_only: options.read_only, nocopy: options.nocopy, subpath: None })
 }
@@ -120,11 +121,11 @@ impl Options {
                 "z" | "Z" => report.note(
                     "volumes.options",
                     field,
-                    "JACO labels the project's files for SELinux, but no paths of the node",
+                    "JACO applies SELinux labels to project files, but not to host paths",
                 ),
                 word if PROPAGATIONS.contains(&word) => options.propagation = Some(word.to_owned()),
                 other => {
-                    report.note("volumes.options", field, format!("the option {:?} has no effect", shorten(other)));
+                    report.note("volumes.options", field, format!("option {:?} has no effect", shorten(other)));
                 }
             }
         }
@@ -139,7 +140,7 @@ fn project_mount(source: &str, target: String, read_only: bool) -> Mount {
 /// Validates and normalizes the host path of a bind mount.
 fn bind_source(report: &mut Report<'_>, field: &Field<'_>, source: &str) -> Option<String> {
     if source.split('/').any(|part| part == "..") {
-        report.invalid(field, "the path on the node must not contain `..`");
+        report.invalid(field, "the host path must not contain `..`");
         return None;
     }
     let path = clean(source);
@@ -147,8 +148,8 @@ fn bind_source(report: &mut Report<'_>, field: &Field<'_>, source: &str) -> Opti
         report.warn(
             "bind.docker",
             field,
-            "the program will see the Docker containers of the node it runs on, not this cluster's; the path must \
-             exist on that node",
+            "the container will see only the Docker containers on its own node, not the whole cluster; the path \
+             must exist on that node",
         );
     }
     Some(path)
@@ -164,8 +165,8 @@ fn volume_name(report: &mut Report<'_>, place: &impl Located, name: &str) -> Opt
     if jaco_types::Placeholder::is_in(name) {
         report.invalid(
             place,
-            "mount a plain key, and put the placeholder into its name: \
-             `volumes: {data: {name: \"data-{{ .Replica.Index }}\"}}`",
+            "a volume key cannot contain a placeholder; mount a plain key and put the placeholder in the volume's \
+             name: `volumes: {data: {name: \"data-{{ .Replica.Index }}\"}}`",
         );
         return None;
     }
@@ -209,7 +210,7 @@ fn long(report: &mut Report<'_>, field: &Field<'_>) -> Option<Mount> {
     // As in Docker Compose, options for a different mount type have no effect.
     let kind = long.kind.unwrap_or_default();
     for (key, value) in blocks.iter().filter(|(key, _)| long.kind.is_some() && *key != kind) {
-        let message = format!("`{key}` has no effect on a mount of type {kind}; remove it, or change the type");
+        let message = format!("`{key}` has no effect on a mount of type {kind}; remove it or change the type");
         report.warn("volumes.other_type", value, message);
     }
     let anonymous = kind == "volume" && long.source.is_none();
@@ -219,7 +220,7 @@ fn long(report: &mut Report<'_>, field: &Field<'_>) -> Option<Mount> {
         report.warn(
             "volumes.other_type",
             field,
-            "`subpath` has no effect without a `source`: an anonymous volume is empty",
+            "`subpath` has no effect without a `source`, because an anonymous volume is empty",
         );
     }
     long_mount(report, field, long)
@@ -233,7 +234,7 @@ fn long_bind(report: &mut Report<'_>, field: &Field<'_>, long: &mut Long) {
             _ => {
                 let recursive = read::word(report, &value, &["enabled", "disabled", "writable", "readonly"]);
                 if recursive.is_some_and(|word| word != "enabled") {
-                    report.not_yet("volumes.bind.recursive", &value, "remove it");
+                    report.not_yet("volumes.bind.recursive", &value, "remove the key");
                 }
             }
         }
@@ -266,19 +267,19 @@ fn long_tmpfs(report: &mut Report<'_>, field: &Field<'_>, long: &mut Long) {
 
 fn long_mount(report: &mut Report<'_>, field: &Field<'_>, long: Long) -> Option<Mount> {
     let Some(kind) = long.kind else {
-        report.invalid(field, "has no valid `type`; use bind, volume or tmpfs");
+        report.invalid(field, "`type` is missing or invalid; use bind, volume or tmpfs");
         return None;
     };
     if matches!(kind, "npipe" | "cluster" | "image") {
         report.refused(
             &format!("volumes.{kind}"),
             field,
-            format!("mounts of type {kind} are not offered; use volume, bind or tmpfs"),
+            format!("mounts of type {kind} are not supported; use volume, bind or tmpfs"),
         );
         return None;
     }
     let Some(target) = long.target.filter(|target| read::container_path(report, field, target)) else {
-        report.invalid(field, "has no valid `target`");
+        report.invalid(field, "`target` is missing or invalid");
         return None;
     };
     let target = clean(&target);
@@ -293,7 +294,7 @@ fn long_mount(report: &mut Report<'_>, field: &Field<'_>, long: Long) -> Option<
             Some(Mount::Bind { source, target, read_only, create_host_path, propagation })
         }
         ("bind", None) => {
-            report.invalid(field, "a bind has no `source`");
+            report.invalid(field, "a bind mount requires a `source`");
             None
         }
         (_, Some(source)) => {
@@ -321,7 +322,7 @@ pub(crate) fn read_from(report: &mut Report<'_>, field: &Field<'_>, draft: &mut 
             report.refused(
                 "volumes_from.container",
                 &item,
-                "names a container outside the deployment, whose node is unknown; use a service's name",
+                "cannot refer to a container outside the deployment, because its node is unknown; use a service name",
             );
             continue;
         }
@@ -332,7 +333,7 @@ pub(crate) fn read_from(report: &mut Report<'_>, field: &Field<'_>, draft: &mut 
                 draft.container.volumes_from.retain(|earlier| earlier.service != service);
                 draft.container.volumes_from.push(VolumesFrom { service, read_only: mode == "ro" });
             }
-            (Ok(_), _) => report.invalid(&item, "is not `service`, `service:ro` or `service:rw`"),
+            (Ok(_), _) => report.invalid(&item, "must be `service`, `service:ro` or `service:rw`"),
             (Err(problem), _) => report.invalid(&item, problem.to_string()),
         }
     }
@@ -345,7 +346,10 @@ pub(crate) fn check_targets(report: &mut Report<'_>, draft: &Draft) {
     for secret in &draft.container.secrets {
         let path = if secret.target.starts_with(&format!("{directory}/")) { directory } else { &secret.target };
         if targets.contains(path) || draft.container.tmpfs.contains_key(path) {
-            report.invalid(&draft.spot, format!("{path:?} is mounted already, so `{}` cannot be there", secret.source));
+            report.invalid(
+                &draft.spot,
+                format!("{path:?} is already a mount target, so `{}` cannot be mounted there", secret.source),
+            );
         }
     }
     for path in draft.container.tmpfs.keys().filter(|path| targets.contains(path.as_str())) {

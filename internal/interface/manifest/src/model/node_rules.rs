@@ -42,12 +42,16 @@ fn constraint(report: &mut Report<'_>, field: &Field<'_>, text: &str) -> Option<
         return Some(Constraint { label, equals, value: value.to_owned() });
     }
     if subject == "node.role" {
-        report.note("deploy.placement.role", field, "`node.role` has no effect: every node is manager and worker");
+        report.note(
+            "deploy.placement.role",
+            field,
+            "`node.role` has no effect, because every node is both a manager and a worker",
+        );
     } else if subject != "node.platform.os" || value.eq_ignore_ascii_case("linux") != equals {
         report.refused(
             "deploy.placement.subject",
             field,
-            "compare node.hostname or node.labels.NAME; `jaco node label` sets labels",
+            "unsupported constraint; use node.hostname or node.labels.NAME, and set labels with `jaco node label`",
         );
     }
     None

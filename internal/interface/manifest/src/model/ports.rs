@@ -53,8 +53,8 @@ impl Exposed {
                 "expose.many",
                 place,
                 format!(
-                    "more than {MAX_EXPOSED_PORTS} ports in `expose` have no effect: other services reach every port \
-                     anyway"
+                    "exposing more than {MAX_EXPOSED_PORTS} ports with `expose` has no effect; other services can \
+                     already reach every port"
                 ),
             );
         }
@@ -99,8 +99,8 @@ fn open(report: &mut Report<'_>, item: &Field<'_>, entry: &Publication, ports: &
         report.note(
             "ports.container_only",
             item,
-            "a port without a host port opens nothing: other services reach it anyway; for the outside use a route, \
-             or write `<host port>:<container port>`",
+            "a port without a host port is not published, but other services can reach it; for external access, add \
+             a route or write `<host port>:<container port>`",
         );
         return only_expose(expose, entry);
     };
@@ -109,8 +109,8 @@ fn open(report: &mut Report<'_>, item: &Field<'_>, entry: &Publication, ports: &
             "ports.host_ip",
             item,
             format!(
-                "a port of one address ({}) opens nothing in a cluster; use a route, or leave the address out to open \
-                 the port on every node",
+                "a port bound to a specific host IP ({}) is not published in a cluster; add a route, or omit the \
+                 address to publish the port on every node",
                 entry.address
             ),
         );
@@ -121,7 +121,7 @@ fn open(report: &mut Report<'_>, item: &Field<'_>, entry: &Publication, ports: &
         report.note(
             "ports.choice",
             item,
-            format!("of this range, port {} opens, and leads to all replicas", host.start()),
+            format!("only port {} of this range is published; it forwards to all replicas", host.start()),
         );
     }
     let host = &if is_choice { *host.start()..=*host.start() } else { host.clone() };
@@ -129,7 +129,10 @@ fn open(report: &mut Report<'_>, item: &Field<'_>, entry: &Publication, ports: &
     if many_hosts != many_targets {
         report.invalid(
             item,
-            format!("{many_hosts} host ports for {many_targets} container ports; both ranges must be of one length"),
+            format!(
+                "cannot map {many_hosts} host ports to {many_targets} container ports; both ranges must have the \
+                 same length"
+            ),
         );
         return;
     }
@@ -172,13 +175,13 @@ fn short(text: &str) -> Result<Publication, String> {
     };
     let (address, host) = match before.strip_prefix('[') {
         Some(bracketed) => {
-            let (address, rest) = bracketed.split_once(']').ok_or("the bracket of the address is not closed")?;
-            (address, rest.strip_prefix(':').ok_or("a `:` is missing after the bracket of the address")?)
+            let (address, rest) = bracketed.split_once(']').ok_or("missing `]` after the IP address")?;
+            (address, rest.strip_prefix(':').ok_or("missing `:` after the bracketed IP address")?)
         }
         None => before.rsplit_once(':').unwrap_or(("", before)),
     };
     if !address.is_empty() && address.parse::<std::net::IpAddr>().is_err() {
-        return Err(format!("{:?} is no address", shorten(address)));
+        return Err(format!("{:?} is not a valid IP address", shorten(address)));
     }
     let host = if host.is_empty() { None } else { Some(range(host)?) };
     Ok(Publication { address: address.to_owned(), host, target, protocol })
@@ -197,13 +200,17 @@ fn long(report: &mut Report<'_>, field: &Field<'_>) -> Option<Publication> {
             "published" if text == "0" => None,
             "published" => range(&text).map(|range| host = Some(range)).err(),
             "protocol" => parse_protocol(&text).map(|given| protocol = given).err(),
-            "host_ip" if text.parse::<std::net::IpAddr>().is_err() => Some("is no address".to_owned()),
+            "host_ip" if text.parse::<std::net::IpAddr>().is_err() => Some("must be a valid IP address".to_owned()),
             "host_ip" => {
                 address = text;
                 None
             }
             "mode" if text == "host" => {
-                report.note("ports.mode_host", &value, "`mode: host` has no effect: the port opens on every node");
+                report.note(
+                    "ports.mode_host",
+                    &value,
+                    "`mode: host` has no effect; the port is published on every node",
+                );
                 None
             }
             "mode" if text == "ingress" => None,
@@ -215,7 +222,7 @@ fn long(report: &mut Report<'_>, field: &Field<'_>) -> Option<Publication> {
         }
     }
     let Some(target) = target else {
-        report.invalid(field, "has no `target`");
+        report.invalid(field, "`target` is required");
         return None;
     };
     Some(Publication { address, host, target, protocol })
@@ -232,7 +239,7 @@ fn parse_protocol(text: &str) -> Result<Protocol, String> {
     match text.to_ascii_lowercase().as_str() {
         "tcp" => Ok(Protocol::Tcp),
         "udp" => Ok(Protocol::Udp),
-        other => Err(format!("the protocol {:?} is not offered; use tcp or udp", shorten(other))),
+        other => Err(format!("protocol {:?} is not supported; use tcp or udp", shorten(other))),
     }
 }
 
@@ -242,8 +249,10 @@ fn range(text: &str) -> Result<RangeInclusive<u16>, String> {
     let (first, last) = text.split_once('-').unwrap_or((text, text));
     match (port(first), port(last)) {
         (Some(first), Some(last)) if first <= last => Ok(first..=last),
-        (Some(_), Some(_)) => Err(format!("the range {} runs backwards", shorten(text))),
-        _ => Err(format!("{:?} is no port; a port is a number between 1 and 65535", shorten(text))),
+        (Some(_), Some(_)) => {
+            Err(format!("invalid port range {}: the first port is greater than the last", shorten(text)))
+        }
+        _ => Err(format!("{:?} is not a valid port; use a number between 1 and 65535", shorten(text))),
     }
 }
 

@@ -17,12 +17,15 @@ pub(super) fn complete(report: &mut Report<'_>, jaco: &JacoFile, services: &mut 
             || jaco.jobs.iter().any(|job| job.name == *name || job.spec.copy_of.as_ref() == Some(name))
             || services.values().any(|(service, _)| service.depends_on.contains_key(name));
         let Some((service, _)) = services.get_mut(name) else {
-            let text = format!("the compose text has no service for the template `{name}`; send it with `jaco apply`");
+            let text = format!(
+                "the submitted compose file has no service for template `{name}`; apply the project with `jaco \
+                 apply`"
+            );
             report.error(ErrorCode::UnknownService, &entry.spot, text);
             continue;
         };
         if is_named || service.replicas > 0 || service.placement != Placement::Spread || !service.ports.is_empty() {
-            let text = "a template has no replicas: no route, job, override or dependency can name it";
+            let text = "a sandbox template has no replicas, so no route, job, override or dependency can refer to it";
             report.invalid(&entry.spot, text);
         }
         service.sandbox = Some(Box::new(entry.settings.clone()));
@@ -30,6 +33,6 @@ pub(super) fn complete(report: &mut Report<'_>, jaco: &JacoFile, services: &mut 
     let Some(own) = &jaco.sandbox_route else { return };
     let is_below = |domain: &str| domain.split_once('.').map(|(_, rest)| rest) == own.spec.domain.wildcard_base();
     if let Some(route) = jaco.routes.iter().find(|route| is_below(route.spec.domain.as_str())) {
-        report.invalid(&route.spot, format!("{} belongs to the sandboxes; use another domain", own.spec.domain));
+        report.invalid(&route.spot, format!("{} is reserved for sandboxes; use a different domain", own.spec.domain));
     }
 }

@@ -40,7 +40,7 @@ pub(super) fn complete(
             report.note(
                 "order.shared_data",
                 &*spot,
-                "with `order: start-first` the old and the new container write to the same volumes at once",
+                "with `order: start-first`, the old and the new container write to the same volumes at the same time",
             );
         }
     }
@@ -55,7 +55,8 @@ fn add_job(report: &mut Report<'_>, jaco: &JacoFile, entry: &JobEntry, services:
     let source = entry.spec.copy_of.as_ref().unwrap_or(&entry.name);
     let Some((service, _)) = services.get(source) else {
         let text = format!(
-            "the compose file has no service `{source}`, or its profile is not active; `service` names the one whose settings the job takes"
+            "service `{source}` is not defined in the compose file, or its profile is not active; set `service` to \
+             the service whose settings the job should use"
         );
         return report.error(ErrorCode::UnknownService, &entry.spot, text);
     };
@@ -68,14 +69,15 @@ fn add_job(report: &mut Report<'_>, jaco: &JacoFile, entry: &JobEntry, services:
     let is_served = jaco.routes.iter().any(|route| route.spec.service == entry.name)
         || (entry.spec.copy_of.is_none() && !service.ports.is_empty());
     match first_problem([
-        (is_taken, "another job or a service has this name; give the job one of its own"),
+        (is_taken, "another job or a service already uses this name; choose a different job name"),
         (
             is_served,
-            "a job has no routes and no published ports; to run a command beside a service, name that under `service`",
+            "a job cannot have routes or published ports; to run a command with the settings of a service, set \
+             `service` to that service",
         ),
         (
             has_companion || service.exclusive,
-            "a job cannot be exclusive, or share the namespaces or mounts of another service",
+            "a job cannot be exclusive or share the namespaces or mounts of another service",
         ),
     ]) {
         Some(problem) => report.invalid(&entry.spot, problem),
@@ -107,7 +109,7 @@ fn follow_jobs(jaco: &JacoFile, service: &mut ServiceSpec) -> Option<&'static st
     service.depends_on.retain(|name, _| service.job.is_some() || !awaited.iter().any(|job| job.name == *name));
     first_problem([(
         awaited.iter().any(|job| !job.spec.pre_deploy),
-        "it depends on a job, and only a job with `pre_deploy` can be waited for",
+        "`depends_on` can refer to a job only if that job has `pre_deploy`",
     )])
 }
 
@@ -131,9 +133,13 @@ fn complete_probe(jaco: &JacoFile, name: &ServiceName, service: &mut ServiceSpec
     first_problem([
         (
             service.container.network_mode != NetworkMode::Networks,
-            "a `probe` needs an address of the container's own; with `network_mode`, use a `healthcheck`",
+            "a `probe` requires the container to have its own IP address; with `network_mode`, use a `healthcheck` \
+             instead",
         ),
-        (lacks_port, "the `probe` needs a `port`, as the service has not exactly one in its routes or its `ports`"),
+        (
+            lacks_port,
+            "the `probe` requires a `port`, because the service's routes and `ports` do not identify a single port",
+        ),
     ])
 }
 
@@ -145,18 +151,20 @@ fn autoscale_problem(jaco: &JacoFile, name: &ServiceName, service: &ServiceSpec)
         || routes().any(|route| route.service == *name && route.tls == RouteTls::Passthrough)
         || routes().any(|route| route.options.forward_auth.as_ref().is_some_and(|auth| auth.service == *name));
     first_problem([
-        (service.placement == Placement::Global, "a global service cannot have `autoscale`"),
+        (service.placement == Placement::Global, "a global service cannot use `autoscale`"),
         (
             settings.memory.is_some() && service.container.resources.expected_memory().is_none(),
-            "`autoscale.memory` is a share of the memory reservation or limit; give the service one",
+            "`autoscale.memory` is a percentage of the memory reservation or limit; set one of them for the service",
         ),
         (
             !has_route && (settings.min == 0 || settings.requests_per_second.is_some()),
-            "`min: 0` and `requests_per_second` need an HTTP route to the service, where requests are counted",
+            "`min: 0` and `requests_per_second` require an HTTP route to the service, because requests are counted \
+             on routes",
         ),
         (
             has_uncounted_traffic && settings.min == 0,
-            "`min: 0` is not possible: published ports, passthrough and forward_auth do not wake a service",
+            "cannot use `min: 0`, because traffic through published ports, TLS passthrough or forward_auth does not \
+             wake the service",
         ),
     ])
 }
@@ -184,23 +192,24 @@ fn find_templates(
     service.templates =
         (!all.is_empty()).then_some(if lists_siblings { Templates::Peers } else { Templates::Identity });
     first_problem([
-        (all.len() > Templates::MAX_PLACEHOLDERS, "a service has 128 placeholders at most"),
+        (all.len() > Templates::MAX_PLACEHOLDERS, "a service can have at most 128 placeholders"),
         // An empty peer list, or a service name that consists of dots, could turn a path component into `..`.
         (
             in_paths.contains(&Placeholder::Peers),
-            "`.Replica.Peers` cannot be in a path, a host name or the name of a volume",
+            "`.Replica.Peers` cannot be used in a path, a hostname or a volume name",
         ),
         (
             !all.is_empty() && name.as_str().trim_matches('.').is_empty(),
-            "a service with placeholders needs a name with more than dots",
+            "the name of a service with placeholders must not consist only of dots",
         ),
         (
             container.project_mounts().any(|mount| Placeholder::is_in(&mount.source)),
-            "a path of the project cannot have placeholders; use a volume whose `name` has them",
+            "a project path cannot contain placeholders; use a volume with placeholders in its `name`",
         ),
         (
             lists_siblings && (service.autoscale.is_some() || service.placement == Placement::Global),
-            "`.Replica.Peers` needs a fixed number of replicas; the name of the service resolves to all of them",
+            "`.Replica.Peers` requires a fixed replica count; use the service name instead, which resolves to all \
+             replicas",
         ),
     ])
 }

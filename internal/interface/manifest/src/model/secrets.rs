@@ -45,7 +45,7 @@ fn mount(report: &mut Report<'_>, section: &str, field: &Field<'_>) -> Option<Se
         }
     }
     let Some(source) = source else {
-        report.invalid(field, "has no `source`");
+        report.invalid(field, "`source` is required");
         return None;
     };
     let target = target.unwrap_or_else(|| source.clone());
@@ -55,7 +55,7 @@ fn mount(report: &mut Report<'_>, section: &str, field: &Field<'_>) -> Option<Se
         target
     });
     if target.split('/').any(|part| part == "..") || ["/", SECRETS_DIRECTORY].contains(&target.as_str()) {
-        report.invalid(field, "the `target` must be the path of a file, without `..`");
+        report.invalid(field, "`target` must be a file path and must not contain `..`");
     }
     Some(SecretMount { source: format!("{section}.{source}"), target, ..mount })
 }
@@ -97,7 +97,11 @@ pub(super) fn declared(
         }
         let is_built_with = entries.iter().any(|entry| of_builds.contains(&format!("{section}.{}", entry.key)));
         if !entries.is_empty() && specs.len() == before && !is_built_with {
-            report.note(&format!("unused.{}", table.scope), field, "no service uses these, so the block has no effect");
+            report.note(
+                &format!("unused.{}", table.scope),
+                field,
+                "this block has no effect, because no service uses its entries",
+            );
         }
     }
     for (key, spot) in used.iter().filter(|(key, _)| !specs.contains_key(*key)) {
@@ -131,14 +135,15 @@ fn declaration(report: &mut Report<'_>, key: &str, field: &Field<'_>, settings: 
                 report.refused(
                     "secret.driver",
                     value,
-                    "drivers are not run; store the value with `jaco secret set`, and write `external: true`",
+                    "secret drivers are not supported; store the value with `jaco secret set` and use `external: \
+                     true`",
                 );
             }
             _ => {}
         }
     }
     if sources.len() != 1 {
-        report.invalid(field, "needs exactly one of `file`, `environment`, `external` and, for a config, `content`");
+        report.invalid(field, "requires exactly one of `file`, `environment`, `external` or (for a config) `content`");
     }
     SecretSpec {
         source: sources.pop().unwrap_or(SecretSource::Content),

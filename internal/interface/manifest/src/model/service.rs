@@ -24,7 +24,7 @@ pub(crate) fn read(report: &mut Report<'_>, field: &Field<'_>, secrets: Option<&
             settings::read(report, key, &value, &mut draft.container) || read_key(report, key, &value, &mut draft);
         if !known {
             // Unreachable as long as the key table test passes. Rejecting the key is safer than ignoring it.
-            report.invalid(&value, format!("no reader for `{key}`"));
+            report.invalid(&value, format!("no parser for key `{key}`"));
         }
     }
     // An empty mapping requests a build with default settings.
@@ -83,13 +83,13 @@ fn read_key(report: &mut Report<'_>, key: &str, field: &Field<'_>, draft: &mut D
 
 fn finish(report: &mut Report<'_>, field: &Field<'_>, draft: &mut Draft) {
     if draft.build.is_none() && !draft.has_image {
-        report.invalid(field, "the service has neither `image` nor `build`");
+        report.invalid(field, "the service requires `image` or `build`");
     }
     let limits = std::mem::take(&mut draft.limits);
     limits.settle(report, &mut draft.container.resources);
     if let Some((scale, spot)) = draft.scale.take() {
         if draft.replicas.is_some_and(|replicas| replicas != scale) {
-            report.invalid(&spot, "`scale` and `deploy.replicas` differ; remove one of them");
+            report.invalid(&spot, "`scale` and `deploy.replicas` have different values; remove one of them");
         }
         draft.replicas = Some(scale);
     }
@@ -104,7 +104,7 @@ fn finish(report: &mut Report<'_>, field: &Field<'_>, draft: &mut Draft) {
         report.refused(
             "privileged.label",
             &draft.spot,
-            format!("a privileged service needs the label `{label}` with the text \"true\""),
+            format!("a privileged service requires the label `{label}` with the value \"true\""),
         );
     }
 }
@@ -116,11 +116,11 @@ fn image(report: &mut Report<'_>, field: &Field<'_>) -> String {
     }
     // Docker validates the reference fully, but only after the revision has been stored.
     if text.len() > 1024 || text.chars().any(|c| c.is_whitespace() || c.is_control()) {
-        report.invalid(field, "is no image reference: write `name`, `name:tag` or `registry/name:tag`");
+        report.invalid(field, "invalid image reference; use `name`, `name:tag` or `registry/name:tag`");
     } else if let Some(problem) = reference_problem(&text)
         && !jaco_types::Placeholder::is_in(&text)
     {
-        report.invalid(field, format!("is no image reference: {problem}"));
+        report.invalid(field, format!("invalid image reference: {problem}"));
     }
     text
 }
@@ -132,11 +132,11 @@ fn reference_problem(text: &str) -> Option<&'static str> {
     let (path, tag) = path.split_once(':').map_or((path, None), |(path, tag)| (path, Some(tag)));
     let is_made_of = |text: &str, signs: &str| text.chars().all(|c| c.is_ascii_alphanumeric() || signs.contains(c));
     if tag == Some("") || text.ends_with('@') || name.split('/').chain([path]).any(str::is_empty) {
-        Some("a part of it is empty; is a variable not set?")
+        Some("a component is empty; check for an unset variable")
     } else if path.rsplit('/').next().is_some_and(|last| last.contains(|c: char| c.is_ascii_uppercase())) {
-        Some("its name must be in lower case")
+        Some("the repository name must be lowercase")
     } else if !is_made_of(path, "._-/") || tag.is_some_and(|tag| !is_made_of(tag, "._-") || tag.len() > 128) {
-        Some("its name and its tag have only letters, digits, `.`, `_` and `-`")
+        Some("the name and tag may contain only letters, digits, `.`, `_` and `-`")
     } else {
         None
     }
@@ -172,7 +172,8 @@ fn container_name(report: &mut Report<'_>, field: &Field<'_>, draft: &mut Draft)
     if jaco_types::ReplicaId::new(name.as_str()).is_err() {
         report.invalid(
             field,
-            "a container name starts with a letter or digit and has letters, digits, `_`, `.` and `-` only",
+            "a container name must start with a letter or digit and may contain only letters, digits, `_`, `.` and \
+             `-`",
         );
         return;
     }
@@ -190,7 +191,7 @@ fn pull_policy(report: &mut Report<'_>, field: &Field<'_>) -> PullPolicy {
             report.refused(
                 "pull_policy.by_age",
                 field,
-                "images are not pulled by age; use `always`, `missing` or `never`, or a new tag",
+                "time-based pull policies are not supported; use `always`, `missing` or `never`, or a new image tag",
             );
             PullPolicy::PreferRemote
         }

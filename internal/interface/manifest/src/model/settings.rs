@@ -90,11 +90,7 @@ fn labels(report: &mut Report<'_>, field: &Field<'_>) -> BTreeMap<String, String
         label::LEFT_VOLUMES,
     ];
     if let Some(name) = own_labels.into_iter().find(|name| labels.contains_key(*name)) {
-        report.note(
-            "labels.own",
-            field,
-            format!("the label `{name}` is set by JACO itself; the value given here has no effect"),
-        );
+        report.note("labels.own", field, format!("label `{name}` is set by JACO, so this value has no effect"));
     }
     labels
 }
@@ -111,7 +107,11 @@ fn security_options(report: &mut Report<'_>, field: &Field<'_>) -> Vec<String> {
         if !SECURITY_OPTIONS.contains(&name) {
             report.wrong_type(&item, &format!("one of {} with a value", SECURITY_OPTIONS.join(", ")));
         } else if name == "seccomp" && !(["unconfined", "builtin"].contains(&value) || value.starts_with('{')) {
-            report.not_yet("security_opt.seccomp", &item, "files of the project are not sent to the nodes; remove it");
+            report.not_yet(
+                "security_opt.seccomp",
+                &item,
+                "seccomp profile files are not uploaded to the nodes; remove the option",
+            );
         } else {
             let option = format!("{name}={value}");
             if !options.contains(&option) {
@@ -128,7 +128,7 @@ fn runtime(report: &mut Report<'_>, field: &Field<'_>) -> Option<String> {
         report.refused(
             "runtime.wasm",
             field,
-            "WebAssembly runtimes are not offered; use runc, nvidia or another OCI runtime",
+            "WebAssembly runtimes are not supported; use runc, nvidia or another OCI runtime",
         );
         return None;
     }
@@ -142,7 +142,7 @@ fn platform(report: &mut Report<'_>, field: &Field<'_>) -> Option<String> {
         report.refused(
             "platform.wasm",
             field,
-            "WebAssembly platforms are not offered; use linux/amd64, linux/arm64, …",
+            "WebAssembly platforms are not supported; use a platform such as linux/amd64 or linux/arm64",
         );
         return None;
     }
@@ -151,7 +151,11 @@ fn platform(report: &mut Report<'_>, field: &Field<'_>) -> Option<String> {
     let system = parts.next().unwrap_or_default();
     let architecture = parts.next().unwrap_or_default();
     if system != "linux" {
-        report.refused("platform.other", field, "only Linux containers are run; use linux/amd64, linux/arm64, …");
+        report.refused(
+            "platform.other",
+            field,
+            "only Linux containers are supported; use a platform such as linux/amd64 or linux/arm64",
+        );
         return None;
     }
     let architecture = match architecture {
@@ -166,7 +170,8 @@ fn platform(report: &mut Report<'_>, field: &Field<'_>) -> Option<String> {
     report.note(
         "platform",
         field,
-        "the image is pulled and run for this platform on any node, so a node with another processor needs an emulator",
+        "the image is pulled for this platform but may run on any node, so a node with a different CPU architecture \
+         needs an emulator",
     );
     Some(
         parts
@@ -188,12 +193,12 @@ fn logging(report: &mut Report<'_>, field: &Field<'_>) -> Option<Logging> {
                     report.refused(
                         "logging.driver",
                         &value,
-                        format!("is not supported; use {}", LOG_DRIVERS.join(", ")),
+                        format!("unsupported logging driver; use one of {}", LOG_DRIVERS.join(", ")),
                     );
                 }
             }
             "options" => logging.options = read::string_map(report, &value),
-            other => report.invalid(&value, format!("no reader for `{other}`")),
+            other => report.invalid(&value, format!("no parser for key `{other}`")),
         }
     }
     (logging != Logging::default()).then_some(logging)
@@ -203,7 +208,7 @@ fn dns(report: &mut Report<'_>, field: &Field<'_>) -> Vec<String> {
     let mut servers: Vec<String> = Vec::new();
     for (item, server) in read::texts(report, field, true) {
         if server.parse::<std::net::IpAddr>().is_err() {
-            report.invalid(&item, "a DNS server is given by its address");
+            report.invalid(&item, "a DNS server must be an IP address");
         } else if !servers.contains(&server) {
             servers.push(server);
         }
@@ -226,7 +231,7 @@ fn extra_hosts(report: &mut Report<'_>, field: &Field<'_>) -> Vec<String> {
     for (item, text) in read::texts(report, field, false) {
         match text.split_once('=').or_else(|| text.split_once(':')) {
             Some((name, address)) => extra_host(report, &item, name, address, &mut lines),
-            None => report.invalid(&item, "is not `name:address`"),
+            None => report.invalid(&item, "must be `name:address`"),
         }
     }
     lines
@@ -237,7 +242,7 @@ fn extra_host(report: &mut Report<'_>, field: &Field<'_>, name: &str, address: &
     let address = address.trim();
     let bare = address.strip_prefix('[').and_then(|a| a.strip_suffix(']')).unwrap_or(address);
     if name.is_empty() || (bare != "host-gateway" && bare.parse::<std::net::IpAddr>().is_err()) {
-        report.invalid(field, "is not `name:address` with an IP address or `host-gateway`");
+        report.invalid(field, "must be `name:address`, where the address is an IP address or `host-gateway`");
         return;
     }
     let line = format!("{name}:{bare}");
@@ -276,7 +281,7 @@ fn ulimit(report: &mut Report<'_>, field: &Field<'_>) -> Option<Ulimit> {
         (None, None) => return None,
     };
     if limit.hard != -1 && (limit.soft > limit.hard || limit.soft == -1) {
-        report.invalid(field, "the soft limit is above the hard one");
+        report.invalid(field, "the soft limit must not exceed the hard limit");
         return None;
     }
     Some(limit)

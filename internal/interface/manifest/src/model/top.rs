@@ -31,13 +31,20 @@ pub(crate) fn networks(
             report.set_unused(!used.contains_key(&key));
             let (spec, name) = network(report, &child, &key);
             if name.is_some_and(|name| names.insert(name, ()).is_some()) {
-                report.refused("network.name.twice", &child, "two networks have the same `name`; use one network");
+                report.refused(
+                    "network.name.twice",
+                    &child,
+                    "two networks have the same `name`; merge them into one network",
+                );
             }
             if used.contains_key(&key)
                 && let Some(fixed) = spec.fixed
             {
                 if subnets.iter().any(|other| jaco_types::ranges::overlap(*other, fixed.subnet)) {
-                    report.invalid(&child, format!("the subnet {} overlaps that of another network", fixed.subnet));
+                    report.invalid(
+                        &child,
+                        format!("subnet {} overlaps with the subnet of another network", fixed.subnet),
+                    );
                 }
                 subnets.push(fixed.subnet);
             }
@@ -50,7 +57,7 @@ pub(crate) fn networks(
             specs.entry(name.clone()).or_default();
         } else if !specs.contains_key(name) {
             let hint = report.hint(name.as_str(), specs.keys().map(NetworkName::as_str));
-            let message = format!("the network `{name}` is not declared under the top-level `networks`{hint}");
+            let message = format!("network `{name}` is not declared in the top-level `networks` section{hint}");
             for spot in spots {
                 report.error(ErrorCode::UnknownNetwork, spot, message.clone());
             }
@@ -71,7 +78,7 @@ fn network(report: &mut Report<'_>, field: &Field<'_>, key: &NetworkName) -> (Ne
             "driver_opts" => connect::engine_options(report, &value, "network.driver_opts"),
             "enable_ipv4" => {
                 if read::boolean(report, &value) == Some(false) {
-                    report.not_yet("network.enable_ipv4", &value, "remove it: containers have IPv4");
+                    report.not_yet("network.enable_ipv4", &value, "remove the key; containers always use IPv4");
                 }
             }
             "internal" => spec.internal = read::boolean(report, &value).unwrap_or_default(),
@@ -90,13 +97,14 @@ fn network(report: &mut Report<'_>, field: &Field<'_>, key: &NetworkName) -> (Ne
     }
     if !is_external {
         if let Some((_, place)) = &name {
-            let text = "a network's `name` has no effect: a network belongs to its deployment; `jaco network create` makes one to share";
+            let text = "a network's `name` has no effect, because networks are private to their deployment; create \
+                        a shared network with `jaco network create`";
             report.note("network.name", place, text);
         }
         return (spec, name.map(|(name, _)| name));
     }
     if spec.internal || spec.fixed.is_some() {
-        report.invalid(field, "an external network has neither `internal` nor `ipam`; remove them, or `external`");
+        report.invalid(field, "an external network cannot set `internal` or `ipam`; remove those keys or `external`");
     }
     let name = name.map_or_else(|| key.to_string(), |(name, _)| name);
     (NetworkSpec { external: read::network_name(report, field, &name), ..NetworkSpec::default() }, Some(name))
@@ -108,7 +116,7 @@ fn network_driver(report: &mut Report<'_>, field: &Field<'_>) {
         Some(_) => report.refused(
             "network.driver",
             field,
-            "this network driver is not offered; use bridge or overlay, which both mean the cluster's network",
+            "unsupported network driver; use bridge or overlay, which both select the cluster network",
         ),
     }
 }
@@ -140,9 +148,8 @@ pub(crate) fn volumes(
     }
     for (name, spots) in used.iter().filter(|(name, _)| !specs.contains_key(*name)) {
         for spot in spots {
-            let message = format!(
-                "the volume `{name}` is not declared; declare it under the top-level `volumes`, or write a path"
-            );
+            let message =
+                format!("volume `{name}` is not declared; add it to the top-level `volumes` section, or use a path");
             report.invalid(spot, message);
         }
     }
@@ -158,11 +165,7 @@ fn volume(report: &mut Report<'_>, field: &Field<'_>, key: &VolumeName) -> Volum
             "driver" => {
                 driver = read::text(report, &value);
                 if driver.as_deref().is_some_and(|driver| driver != "local" && driver != "default") {
-                    report.refused(
-                        "volume.driver",
-                        &value,
-                        "this volume driver is not offered; use `local`, or leave it out",
-                    );
+                    report.refused("volume.driver", &value, "unsupported volume driver; use `local` or omit the key");
                 }
             }
             "driver_opts" => driver_options(report, &value, &mut spec),
@@ -179,7 +182,7 @@ fn volume(report: &mut Report<'_>, field: &Field<'_>, key: &VolumeName) -> Volum
     if spec.external {
         spec.literal_name.get_or_insert_with(|| key.as_str().to_owned());
         if driver.is_some() || !spec.labels.is_empty() {
-            report.invalid(field, "an external volume exists already; remove `driver` and `labels`");
+            report.invalid(field, "an external volume is not created by the deployment; remove `driver` and `labels`");
         }
     }
     spec
@@ -195,8 +198,7 @@ fn driver_options(report: &mut Report<'_>, field: &Field<'_>, spec: &mut VolumeS
             report.refused(
                 "volume.relative_device",
                 field,
-                "`device` must be an absolute path of the node; mount a directory of the project directly, as in \
-                 `./data:/data`",
+                "`device` must be an absolute host path; mount a project directory directly, as in `./data:/data`",
             );
         }
     }
@@ -227,7 +229,7 @@ fn check_volume_name(report: &mut Report<'_>, field: &Field<'_>, name: &str) {
     if jaco_types::ReplicaId::new(jaco_types::Placeholder::fill(name, |_| "0".to_owned())).is_err() {
         report.invalid(
             field,
-            "a volume's name starts with a letter or digit and has letters, digits, `_`, `.` and `-` only",
+            "a volume name must start with a letter or digit and may contain only letters, digits, `_`, `.` and `-`",
         );
     }
 }

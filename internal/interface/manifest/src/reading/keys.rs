@@ -92,15 +92,15 @@ const fn client(name: &'static str, code: ErrorCode) -> Key {
     Key { name, verdict: Verdict::Client(code) }
 }
 
-const WINDOWS: &str = "exists on Windows only; remove it";
-const REAL_TIME: &str = "real-time scheduling of containers is not offered; limit with `cpus` or `cpu_shares`";
-const MODEL: &str = "needs Docker Model Runner; run the model as a service and pass its URL in `environment`";
+const WINDOWS: &str = "supported only on Windows; remove the key";
+const REAL_TIME: &str = "real-time CPU scheduling is not supported; use `cpus` or `cpu_shares` instead";
+const MODEL: &str = "requires Docker Model Runner; run the model as a service and pass its URL in `environment`";
 
 /// The top-level keys.
 pub static TOP: Table = Table {
     scope: "top",
     keys: &[
-        note("version", "`version` has no effect: the current specification always applies"),
+        note("version", "`version` has no effect; the current Compose specification always applies"),
         yes("name"),
         client("include", ErrorCode::ValidationFailed),
         yes("services"),
@@ -117,8 +117,8 @@ pub static SERVICE: Table = Table {
     scope: "",
     keys: &[
         yes("annotations"),
-        note("attach", "`attach` has no effect: use `jaco logs`"),
-        no("blkio_config", "limits of block devices are not offered; remove it"),
+        note("attach", "`attach` has no effect; use `jaco logs`"),
+        no("blkio_config", "block I/O limits are not supported; remove the key"),
         yes("build"),
         yes("cap_add"),
         yes("cap_drop"),
@@ -139,7 +139,7 @@ pub static SERVICE: Table = Table {
         no("credential_spec", WINDOWS),
         yes("depends_on"),
         yes("deploy"),
-        note("develop", "`develop` has no effect: it is for `docker compose watch`"),
+        note("develop", "`develop` has no effect; only `docker compose watch` uses it"),
         yes("device_cgroup_rules"),
         yes("devices"),
         yes("dns"),
@@ -153,7 +153,8 @@ pub static SERVICE: Table = Table {
         client("extends", ErrorCode::ValidationFailed),
         no(
             "external_links",
-            "names a container outside the deployment; run it as a service of this file and use its name",
+            "cannot link to a container outside the deployment; run it as a service in this file and use the \
+             service name",
         ),
         yes("extra_hosts"),
         yes("gpus"),
@@ -168,7 +169,7 @@ pub static SERVICE: Table = Table {
         yes("labels"),
         yes("links"),
         yes("logging"),
-        no("mac_address", "a fixed MAC address is not offered; remove it"),
+        no("mac_address", "fixed MAC addresses are not supported; remove the key"),
         yes("mem_limit"),
         yes("mem_reservation"),
         yes("mem_swappiness"),
@@ -176,7 +177,11 @@ pub static SERVICE: Table = Table {
         no("models", MODEL),
         yes("network_mode"),
         yes("networks"),
-        no("oom_kill_disable", "a container that cannot be killed may stop its node; set a memory limit instead"),
+        no(
+            "oom_kill_disable",
+            "not supported, because a container that cannot be OOM-killed can bring down its node; set a memory \
+             limit instead",
+        ),
         yes("oom_score_adj"),
         yes("pid"),
         yes("pids_limit"),
@@ -186,9 +191,15 @@ pub static SERVICE: Table = Table {
         yes("pre_stop"),
         yes("privileged"),
         client("profiles", ErrorCode::ValidationFailed),
-        no("provider", "external provider plugins are not run; run what it provides as a service and pass its URL"),
+        no(
+            "provider",
+            "provider plugins are not supported; run the provided application as a service and pass its URL",
+        ),
         yes("pull_policy"),
-        no("pull_refresh_after", "images are not pulled by age; use `pull_policy: always`, or a new tag"),
+        no(
+            "pull_refresh_after",
+            "time-based image pulls are not supported; use `pull_policy: always` or a new image tag",
+        ),
         yes("read_only"),
         yes("restart"),
         yes("runtime"),
@@ -199,14 +210,15 @@ pub static SERVICE: Table = Table {
         yes("stdin_open"),
         yes("stop_grace_period"),
         yes("stop_signal"),
-        no("storage_opt", "limits of the container's own disk are not offered; remove it"),
+        no("storage_opt", "limits on the container's writable layer are not supported; remove the key"),
         yes("sysctls"),
         yes("tmpfs"),
         yes("tty"),
         yes("ulimits"),
         no(
             "use_api_socket",
-            "needs a Docker Engine's API inside the container; remove it, or mount a node's socket explicitly",
+            "not supported, because it requires the Docker Engine API inside the container; remove the key, or \
+             mount the node's Docker socket explicitly",
         ),
         yes("user"),
         yes("userns_mode"),

@@ -20,12 +20,12 @@ pub(crate) fn text(report: &mut Report<'_>, field: &Field<'_>) -> Option<String>
     match field.scalar() {
         Some(scalar) if scalar.text.is_empty() => None,
         Some(scalar) if scalar.text.contains('\0') => {
-            report.invalid(field, "must not contain a zero byte");
+            report.invalid(field, "must not contain a NUL byte");
             None
         }
         Some(scalar) => Some(scalar.text.clone()),
         None => {
-            report.wrong_type(field, "a text");
+            report.wrong_type(field, "a string");
             None
         }
     }
@@ -53,7 +53,7 @@ pub(crate) fn size(report: &mut Report<'_>, field: &Field<'_>) -> Option<u64> {
 
 /// Parses a duration.
 pub(crate) fn duration(report: &mut Report<'_>, field: &Field<'_>) -> Option<Duration> {
-    parsed(report, field, parse_duration, "a duration with its unit, such as 30s or 1m30s")
+    parsed(report, field, parse_duration, "a duration with a unit, such as 30s or 1m30s")
 }
 
 /// Parses a CPU count into nano-CPUs.
@@ -63,7 +63,7 @@ pub(crate) fn cpus(report: &mut Report<'_>, field: &Field<'_>) -> Option<u64> {
 
 /// Parses an integer within an inclusive range.
 pub(crate) fn integer(report: &mut Report<'_>, field: &Field<'_>, least: i64, most: i64) -> Option<i64> {
-    let value = parsed(report, field, parse_integer, "a whole number")?;
+    let value = parsed(report, field, parse_integer, "an integer")?;
     if (least..=most).contains(&value) {
         return Some(value);
     }
@@ -131,7 +131,7 @@ fn pair_value(report: &mut Report<'_>, field: &Field<'_>) -> Option<Option<Strin
         _ if field.is_null() => Some(None),
         Some(scalar) => Some(Some(scalar.text.clone())),
         None => {
-            report.wrong_type(field, "a text, number, boolean or nothing");
+            report.wrong_type(field, "a string, number, boolean or null");
             None
         }
     }
@@ -145,9 +145,9 @@ fn insert(
     value: Option<String>,
 ) {
     if key.trim().is_empty() {
-        report.invalid(field, "has no name before the `=`");
+        report.invalid(field, "missing name before `=`");
     } else if key.contains('\0') || value.as_ref().is_some_and(|v| v.contains('\0')) {
-        report.invalid(field, format!("`{}` must not contain a zero byte", shorten(key)));
+        report.invalid(field, format!("`{}` must not contain a NUL byte", shorten(key)));
     } else {
         pairs.insert(key.to_owned(), value);
     }
@@ -183,7 +183,7 @@ pub(crate) fn variant<T: Copy, const N: usize>(
 pub(crate) fn container_path(report: &mut Report<'_>, field: &Field<'_>, path: &str) -> bool {
     let good = path.starts_with('/');
     if !good {
-        report.invalid(field, format!("the path in the container must be absolute, not {:?}", shorten(path)));
+        report.invalid(field, format!("the container path must be absolute, not {:?}", shorten(path)));
     }
     good
 }
@@ -219,14 +219,15 @@ pub(crate) fn command(report: &mut Report<'_>, field: &Field<'_>) -> Option<Vec<
                     .filter(|sign| line.text.contains(&format!(" {sign} ")))
                 {
                     let message = format!(
-                        "no shell reads this line, so `{sign}` is an argument; docker compose ends the command there. Write `sh -c '…'`"
+                        "the command does not run in a shell, so `{sign}` is passed as an argument (Docker Compose \
+                         ends the command there); wrap it in `sh -c '…'`"
                     );
                     report.warn("command.operator", field, message);
                 }
                 Some(words)
             }
             Err(problem) => {
-                report.invalid(field, format!("is no command line: {problem}"));
+                report.invalid(field, format!("invalid command: {problem}"));
                 None
             }
         };
@@ -235,7 +236,7 @@ pub(crate) fn command(report: &mut Report<'_>, field: &Field<'_>) -> Option<Vec<
     for item in report.items(field) {
         match item.scalar() {
             Some(word) if !item.is_null() => words.push(word.text.clone()),
-            Some(_) | None => report.wrong_type(&item, "a text"),
+            Some(_) | None => report.wrong_type(&item, "a string"),
         }
     }
     Some(words)

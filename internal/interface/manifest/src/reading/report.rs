@@ -92,8 +92,8 @@ impl<'d> Report<'d> {
             feature,
             place,
             format!(
-                "`{name}` has no value and is not set: give it one in this file, in the `environment:` file, in .env \
-                 or with -e"
+                "`{name}` has no value and is left unset; define it in this file, in the `environment:` file, in \
+                 .env or with -e"
             ),
         );
     }
@@ -129,8 +129,8 @@ impl<'d> Report<'d> {
     pub(crate) fn wrong_type(&mut self, field: &Field<'_>, wanted: &str) {
         let given = match &field.node.value {
             // An interpolated value may be a secret.
-            Value::Scalar(scalar) if scalar.interpolated => "what the variables make of it".to_owned(),
-            Value::Scalar(_) if field.is_null() => "nothing".to_owned(),
+            Value::Scalar(scalar) if scalar.interpolated => "the interpolated value".to_owned(),
+            Value::Scalar(_) if field.is_null() => "null".to_owned(),
             Value::Scalar(scalar) => format!("{:?}", shorten(&scalar.text)),
             Value::List(_) => "a list".to_owned(),
             Value::Map(_) => "a mapping".to_owned(),
@@ -180,12 +180,14 @@ impl<'d> Report<'d> {
     ) {
         let hint = match self.hint(key, known) {
             _ if key == "compose_service" => {
-                "; write `service` in a route, and `name` in an entry of services".to_owned()
+                "; use `service` in a route, and `name` in an entry of `services`".to_owned()
             }
             _ if place.path().starts_with("routes") && matches!(key, "password" | "auth") => {
-                "; `basic_auth` asks for a password".to_owned()
+                "; use `basic_auth` to require a password".to_owned()
             }
-            none if none.is_empty() => "; remove it, or write it as `x-…` if it is a note to yourself".to_owned(),
+            none if none.is_empty() => {
+                "; remove it, or prefix it with `x-` to keep it as an extension field".to_owned()
+            }
             hint => hint,
         };
         self.invalid(place, format!("unknown key `{}`{hint}", shorten(key)));
@@ -199,7 +201,7 @@ impl<'d> Report<'d> {
             let child = field.child(entry);
             if entry.key.starts_with("x-") {
                 if !self.ignores_extensions {
-                    self.note("x-*", &child, "keys that begin with `x-` have no effect");
+                    self.note("x-*", &child, "keys that start with `x-` have no effect");
                 }
                 continue;
             }
@@ -219,8 +221,8 @@ impl<'d> Report<'d> {
                     &table.feature(key.name),
                     &child,
                     format!(
-                        "`{}` is resolved by the `jaco` client, and this text still has it; apply the file with \
-                         `jaco apply`",
+                        "`{}` must be resolved by the `jaco` CLI before the file is sent to the daemon; apply the \
+                         file with `jaco apply`",
                         key.name
                     ),
                 ),
@@ -245,7 +247,7 @@ impl<'d> Report<'d> {
     pub(crate) fn items<'a>(&mut self, field: &Field<'a>) -> Vec<Field<'a>> {
         match &field.node.value {
             Value::List(items) if items.len() > MAX_ITEMS => {
-                self.too_large(field, "items in one list", MAX_ITEMS);
+                self.too_large(field, "items per list", MAX_ITEMS);
                 Vec::new()
             }
             Value::List(items) => items.iter().enumerate().map(|(i, node)| field.item(i, node)).collect(),
@@ -263,7 +265,7 @@ impl<'d> Report<'d> {
             ErrorCode::LegacyComposeField,
             Some(name),
             place,
-            format!("`{name}` belongs to an old file format; use {modern}"),
+            format!("`{name}` is from a legacy compose file format; use {modern}"),
         );
         diagnostic.details.insert("modern_equivalent".to_owned(), modern.to_owned());
         self.add(diagnostic);
@@ -271,7 +273,7 @@ impl<'d> Report<'d> {
 
     fn refuse(&mut self, code: ErrorCode, feature: &str, place: &impl Located, message: String) {
         if self.unused {
-            self.note(&format!("unused.{feature}"), place, "no service uses this, so it has no effect");
+            self.note(&format!("unused.{feature}"), place, "has no effect, because no service uses it");
         } else {
             self.push(Severity::Error, code, Some(feature), place, message);
         }
@@ -326,7 +328,7 @@ impl<'d> Report<'d> {
 
     /// Reports a list or count that exceeds its limit.
     pub(crate) fn too_large(&mut self, place: &impl Located, what: &str, limit: usize) {
-        let message = format!("more than {limit} {what}; split the deployment");
+        let message = format!("exceeds the limit of {limit} {what}; split the deployment");
         let mut diagnostic = self.diagnostic(Severity::Error, ErrorCode::RequestTooLarge, None, place, message);
         diagnostic.details.insert("limit".to_owned(), limit.to_string());
         self.add(diagnostic);

@@ -122,7 +122,7 @@ pub(crate) fn split_words(text: &str) -> Result<Vec<String>, &'static str> {
                     match chars.next() {
                         Some('\'') => break,
                         Some(inner) => word.push(inner),
-                        None => return Err("a single quote is not closed"),
+                        None => return Err("unclosed single quote"),
                     }
                 }
             }
@@ -131,7 +131,7 @@ pub(crate) fn split_words(text: &str) -> Result<Vec<String>, &'static str> {
                 // A line continuation.
                 Some('\n') => {}
                 Some(escaped) => word.get_or_insert_default().push(escaped),
-                None => return Err("it ends in a backslash"),
+                None => return Err("trailing backslash"),
             },
             c if c.is_whitespace() => words.extend(word.take()),
             c => word.get_or_insert_default().push(c),
@@ -150,10 +150,10 @@ fn quoted(chars: &mut std::str::Chars<'_>, word: &mut String) -> Result<(), &'st
                 Some('\n') => {}
                 Some(escaped @ ('"' | '\\' | '$' | '`')) => word.push(escaped),
                 Some(other) => word.extend(['\\', other]),
-                None => return Err("a double quote is not closed"),
+                None => return Err("unclosed double quote"),
             },
             Some(inner) => word.push(inner),
-            None => return Err("a double quote is not closed"),
+            None => return Err("unclosed double quote"),
         }
     }
 }

@@ -105,7 +105,7 @@ impl<'a> ProjectReader<'a> {
     /// Reads a file. Error messages describe it as `what` and point to `at`, where the project references it.
     pub(super) fn read(&mut self, path: &str, what: &str, at: Option<(&Position, &str)>) -> Option<Vec<u8>> {
         let Some(left) = self.files_left.checked_sub(1) else {
-            self.too_large(at.map(|(at, _)| at), &format!("a project may consist of {FILES} files"), FILES);
+            self.too_large(at.map(|(at, _)| at), &format!("a project can have at most {FILES} files"), FILES);
             return None;
         };
         self.files_left = left;
@@ -132,14 +132,15 @@ impl<'a> ProjectReader<'a> {
             return Some(own);
         }
         if self.files.exists(path) && !self.files.is_directory(path) {
-            let message = format!("a preview does not read {}; write its variables into {}", quote(path), quote(&own));
+            let message =
+                format!("previews do not read {}; define the preview's variables in {}", quote(path), quote(&own));
             self.push_once(Diagnostic::new(Severity::Warning, ErrorCode::ValidationFailed, message));
         }
         None
     }
 
     fn unreadable(&mut self, path: &str, what: &str, error: &ReadError, at: Option<(&Position, &str)>) {
-        let message = format!("the {what} {}: {error}", quote(path));
+        let message = format!("cannot read {what} {}: {error}", quote(path));
         let mut diagnostic = Diagnostic::new(Severity::Error, ErrorCode::ValidationFailed, message);
         diagnostic.details.insert("path".to_owned(), path.to_owned());
         if let Some((at, field)) = at {
@@ -180,7 +181,7 @@ impl<'a> ProjectReader<'a> {
             node = Node::map(Vec::new(), &node.at);
         }
         if node.as_map().is_none() {
-            let found = node.mismatch("a map with `services`");
+            let found = node.mismatch("a mapping with `services`");
             self.diagnostics.push(found);
             return None;
         }
@@ -215,7 +216,7 @@ impl<'a> ProjectReader<'a> {
                 let limit = Budget::default().nodes;
                 self.too_large(
                     Some(at),
-                    &format!("the project has more than {limit} values once all is resolved{advice}"),
+                    &format!("the resolved project exceeds the limit of {limit} values{advice}"),
                     limit,
                 );
                 false

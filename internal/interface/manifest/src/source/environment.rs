@@ -21,7 +21,7 @@ pub(super) fn read_variables(
     at: Option<&Position>,
     outer: &dyn Fn(&str) -> Option<String>,
 ) -> Option<Variables> {
-    let text = reader.read(path, "file of variables", at.map(|at| (at, "environment")))?;
+    let text = reader.read(path, "env file", at.map(|at| (at, "environment")))?;
     let read = parse(reader, (path, &text, Format::Dotenv), outer, &|_| None)?;
     Some(read.into_iter().filter_map(|variable| Some((variable.name, variable.value?))).collect())
 }
@@ -59,12 +59,12 @@ fn parse(
         })
     };
     for (name, line) in file.unset {
-        let mut unset = warning(format!("the variable {} is not set and becomes the empty string", quote(&name)), line);
+        let mut unset = warning(format!("variable {} is not set and defaults to an empty string", quote(&name)), line);
         unset.details.insert("variable".to_owned(), name);
         reader.push_once(unset);
     }
     for (name, line) in file.cut {
-        reader.push_once(warning(format!("the text after the closing quote of {} is ignored", quote(&name)), line));
+        reader.push_once(warning(format!("ignoring the text after the closing quote of {}", quote(&name)), line));
     }
     Some(file.variables)
 }
@@ -81,8 +81,8 @@ struct Reference {
 type Cache = BTreeMap<String, Option<Vec<u8>>>;
 
 /// The hint appended to the error if env files make a project too large.
-pub(super) const COPIES_ADVICE: &str =
-    "; each service gets its own copy of its `env_file`, so give each a file with only the variables that it needs";
+pub(super) const COPIES_ADVICE: &str = "; each service gets its own copy of its `env_file`, so give each service a \
+                                        file with only the variables that it needs";
 
 /// The number of file bytes that count as one value toward the project's size limit.
 const BYTES_PER_VALUE: usize = 256;
@@ -162,7 +162,7 @@ fn fold(
         if !reference.required && !reader.files.exists(&path) {
             continue;
         }
-        let read = || reader.read(&path, "file of variables", Some((&reference.at, &field)));
+        let read = || reader.read(&path, "env file", Some((&reference.at, &field)));
         let Some(text) = cache.entry(paths::normal(&path)).or_insert_with(read) else {
             lacks_file = true;
             continue;
@@ -235,12 +235,11 @@ fn reference(reader: &mut ProjectReader<'_>, item: &Node, field: &str) -> Option
                         Ok(())
                     }
                     None | Some("") => Ok(()),
-                    Some(_) => Err(Box::new(entry.value.mismatch("`raw`, or left out"))),
+                    Some(_) => Err(Box::new(entry.value.mismatch("`raw` or omitted"))),
                 },
                 key if key.starts_with("x-") => Ok(()),
                 key => {
-                    let message =
-                        format!("the key {} is not known here; `path`, `required` and `format` are", quote(key));
+                    let message = format!("unknown key {}; valid keys are `path`, `required` and `format`", quote(key));
                     Err(Box::new(Diagnostic::new(Severity::Error, ErrorCode::ValidationFailed, message).at(&entry.at)))
                 }
             };
@@ -249,7 +248,7 @@ fn reference(reader: &mut ProjectReader<'_>, item: &Node, field: &str) -> Option
             }
         }
     } else {
-        reader.diagnostics.push(located(item.mismatch("a path, or a map with `path`"), field));
+        reader.diagnostics.push(located(item.mismatch("a path or a mapping with `path`"), field));
         return None;
     }
     if reference.path.is_empty() {
@@ -274,10 +273,10 @@ fn pass_through(
     let Some((first, at)) = missing.first() else { return };
     let names = Vec::from_iter(missing.iter().take(NAMED).map(|(key, _)| quote(key))).join(", ");
     let message = match missing.len() {
-        1 => format!("{names} has no value here, and the project's variables have none, so it is not set"),
-        2..=NAMED => format!("{names} have no value here or among the project's variables, so they are not set"),
+        1 => format!("{names} has no value here or in the project variables, so it is left unset"),
+        2..=NAMED => format!("{names} have no value here or in the project variables, so they are left unset"),
         all => format!(
-            "{names} and {} more have no value here or among the project's variables, so they are not set",
+            "{names} and {} more have no value here or in the project variables, so they are left unset",
             all - NAMED
         ),
     };

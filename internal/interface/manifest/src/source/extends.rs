@@ -77,7 +77,7 @@ impl Resolver<'_, '_> {
         if let Some(begin) = self.chain.iter().position(|known| *known == identity) {
             let chain = self.chain.iter().skip(begin).map(|(_, name)| name.as_str());
             let names: Vec<&str> = chain.chain([name]).collect();
-            let message = format!("services extend each other in a circle: {}", names.join(" -> "));
+            let message = format!("circular `extends` between services: {}", names.join(" -> "));
             self.reader.error(&reference.at, &field, message);
             return None;
         }
@@ -85,7 +85,7 @@ impl Resolver<'_, '_> {
             self.reader.error(
                 &reference.at,
                 &field,
-                format!("more than {CHAIN} services extend each other in a chain"),
+                format!("the `extends` chain exceeds the limit of {CHAIN} services"),
             );
             return None;
         }
@@ -103,7 +103,7 @@ impl Resolver<'_, '_> {
                 return None;
             }
             let path = &base_file.location.path;
-            let message = format!("there is no service {} in {path}", quote(&reference.service));
+            let message = format!("service {} is not defined in {path}", quote(&reference.service));
             self.reader.error(&reference.at, &field, message);
             return None;
         }
@@ -129,7 +129,7 @@ impl Resolver<'_, '_> {
             return Some(Reference { service: name.to_owned(), file: None, at: value.at.clone() });
         }
         let Some(entries) = value.as_map() else {
-            let mismatch = value.mismatch("a service name, or a map with `service` and `file`");
+            let mismatch = value.mismatch("a service name or a mapping with `service` and `file`");
             self.reader.diagnostics.push(super::documents::located(mismatch, field));
             return None;
         };
@@ -141,7 +141,7 @@ impl Resolver<'_, '_> {
                 "file" => &mut file,
                 key if key.starts_with("x-") => continue,
                 key => {
-                    let message = format!("the key {} is not known here; `service` and `file` are", quote(key));
+                    let message = format!("unknown key {}; valid keys are `service` and `file`", quote(key));
                     self.reader.error(&entry.at, &format!("{field}.{key}"), message);
                     continue;
                 }
@@ -157,7 +157,7 @@ impl Resolver<'_, '_> {
             }
         }
         let Some(service) = service else {
-            self.reader.error(&extends.at, field, "`service` is missing: which service is extended?");
+            self.reader.error(&extends.at, field, "`service` is required; set it to the service to extend");
             return None;
         };
         Some(Reference { service, file, at: value.at.clone() })
@@ -166,7 +166,7 @@ impl Resolver<'_, '_> {
     /// Loads the services of another file, and rewrites their relative paths to be relative to the project directory.
     fn open(&mut self, from: &File, path: &str, at: &Position, field: &str) -> Option<File> {
         if paths::is_remote(path) {
-            let message = "a file from git or a registry is not fetched; vendor the file into the project";
+            let message = "remote files from Git or a registry are not supported; copy the file into the project";
             self.reader.error(at, field, message);
             return None;
         }

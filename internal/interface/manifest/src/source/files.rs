@@ -16,13 +16,13 @@ const READ_LIMIT: u64 = (4 << 20) + 1;
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum ReadError {
     /// The file does not exist.
-    #[error("there is no such file")]
+    #[error("no such file")]
     NotFound,
     /// The path is a directory, a device or a pipe.
-    #[error("it is not a regular file")]
+    #[error("not a regular file")]
     NotAFile,
     /// Any other I/O error, with its message.
-    #[error("it cannot be read: {0}")]
+    #[error("{0}")]
     Failed(String),
 }
 

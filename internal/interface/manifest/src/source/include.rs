@@ -93,7 +93,7 @@ fn reference(reader: &mut ProjectReader<'_>, item: &Node, field: &str) -> Option
         return Some(reference);
     }
     let Some(entries) = item.as_map() else {
-        reader.diagnostics.push(located(item.mismatch("a path, or a map with `path`"), field));
+        reader.diagnostics.push(located(item.mismatch("a path or a mapping with `path`"), field));
         return None;
     };
     for entry in entries {
@@ -107,13 +107,13 @@ fn reference(reader: &mut ProjectReader<'_>, item: &Node, field: &str) -> Option
             },
             key if key.starts_with("x-") => {}
             key => {
-                let known = "`path`, `project_directory` and `env_file` are";
-                reader.error(&entry.at, &field, format!("the key {} is not known here; {known}", quote(key)));
+                let known = "valid keys are `path`, `project_directory` and `env_file`";
+                reader.error(&entry.at, &field, format!("unknown key {}; {known}", quote(key)));
             }
         }
     }
     if reference.paths.is_empty() {
-        reader.error(&item.at, field, "`path` is missing: which file is included?");
+        reader.error(&item.at, field, "`path` is required; set it to the file to include");
         return None;
     }
     Some(reference)
@@ -144,7 +144,7 @@ fn load(
     (chain, field): (&mut Vec<String>, &str),
 ) -> Option<Node> {
     if reference.paths.iter().any(|path| paths::is_remote(path)) {
-        let message = "a project from git or a registry is not fetched; vendor the file into this project";
+        let message = "remote projects from Git or a registry are not supported; copy the file into this project";
         reader.error(&reference.at, field, message);
         return None;
     }
@@ -162,12 +162,12 @@ fn load(
         let path = paths::normal(&location.path);
         if chain.contains(&path) {
             let names = [chain.as_slice(), &[path]].concat().join(" -> ");
-            reader.error(&reference.at, field, format!("files include each other in a circle: {names}"));
+            reader.error(&reference.at, field, format!("circular `include` between files: {names}"));
             return None;
         }
     }
     if chain.len() >= CHAIN {
-        reader.error(&reference.at, field, format!("more than {CHAIN} files include each other in a chain"));
+        reader.error(&reference.at, field, format!("the `include` chain exceeds the limit of {CHAIN} files"));
         return None;
     }
     let variables = included_variables(reader, from, reference, &base, variables)?;
@@ -234,8 +234,8 @@ fn import(reader: &mut ProjectReader<'_>, document: &mut Node, included: Node, r
                     let here = &known.at;
                     let there = &resource.at;
                     let message = format!(
-                        "{} {name} is in this project ({}:{}) and differently in the included one ({}:{}); rename one, or change \
-                         the included one in an override file",
+                        "{} {name} is defined differently in this project ({}:{}) and in the included project \
+                         ({}:{}); rename one of them, or change the included one in an override file",
                         section.key, here.file, here.line, there.file, there.line
                     );
                     reader.error(&reference.at, field, message);

@@ -114,7 +114,8 @@ fn check(name: &str, service: &mut Node, dropped: &BTreeMap<String, Vec<String>>
         let Some(profiles) = dropped.get(&target) else { continue };
         let at = service.entry(&key).map_or(&service.at, |entry| &entry.at);
         let message = format!(
-            "needs the service {}, which is off: it has the profiles {}; turn one on with --profile",
+            "depends on service {}, which is disabled because none of its profiles ({}) is active; enable one with \
+             --profile",
             quote(&target),
             profiles.join(", ")
         );

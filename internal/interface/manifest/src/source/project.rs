@@ -121,7 +121,8 @@ fn read_jaco(reader: &mut ProjectReader<'_>, path: &str) -> Option<(String, Node
     let text = reader.read(path, "manifest", None)?;
     match load(path, &text, Budget::default()) {
         Ok(_) if text.len() > MAX_TEXT_BYTES => {
-            let message = format!("{} has {} bytes; at most {MAX_TEXT_BYTES} are accepted", quote(path), text.len());
+            let message =
+                format!("{} is {} bytes, which exceeds the limit of {MAX_TEXT_BYTES} bytes", quote(path), text.len());
             reader.too_large(None, &message, MAX_TEXT_BYTES);
             None
         }
@@ -152,7 +153,8 @@ fn files_and_variables(
     let named = if request.reading == Reading::Compose { variables::compose_files(&variables) } else { Vec::new() };
     let named: Vec<String> = named.into_iter().map(|path| paths::join(directory, &path)).collect();
     if let Some(missing) = named.iter().find(|path| !reader.files.exists(path)) {
-        let message = format!("COMPOSE_FILE names {}, which does not exist; `:` separates its paths", quote(missing));
+        let message =
+            format!("COMPOSE_FILE lists {}, which does not exist; separate multiple paths with `:`", quote(missing));
         reader.diagnostics.push(Diagnostic::new(Severity::Error, ErrorCode::ValidationFailed, message));
         return None;
     }
@@ -190,7 +192,7 @@ fn discover(reader: &mut ProjectReader<'_>, jaco: Option<&Node>, request: &Proje
             return Vec::new();
         }
         let message = format!(
-            "no compose file beside {}: looked for {}; pass its path with --compose",
+            "no compose file found next to {} (looked for {}); pass its path with --compose",
             quote(request.jaco_path.as_deref().unwrap_or("jaco.yaml")),
             COMPOSE_NAMES.join(", ")
         );
@@ -199,7 +201,11 @@ fn discover(reader: &mut ProjectReader<'_>, jaco: Option<&Node>, request: &Proje
     };
     let others: Vec<String> = found.collect();
     if !others.is_empty() {
-        let message = format!("{} is used and not {}; --compose chooses another", quote(&compose), others.join(", "));
+        let message = format!(
+            "using {} and ignoring {}; use --compose to select a different file",
+            quote(&compose),
+            others.join(", ")
+        );
         reader.diagnostics.push(Diagnostic::new(Severity::Warning, ErrorCode::ValidationFailed, message));
     }
     std::iter::once(compose).chain(overrides.into_iter().take(1)).collect()
@@ -239,8 +245,10 @@ fn finish(
     let limit = MAX_TEXT_BYTES;
     if text.len() > limit {
         let cause = if copied_bytes > text.len() / 10 { environment::COPIES_ADVICE } else { "" };
-        let message =
-            format!("the resolved compose text has {} bytes; at most {limit} are accepted{cause}", text.len());
+        let message = format!(
+            "the resolved compose file is {} bytes, which exceeds the limit of {limit} bytes{cause}",
+            text.len()
+        );
         reader.too_large(None, &message, limit);
     }
     Some((tree, text))

@@ -107,7 +107,10 @@ pub(crate) fn finish_received(document: &mut Node, diagnostics: &mut Diagnostics
         mark(document, &mut String::new(), &pointers);
     }
     let refuse = |entry: &Entry, field: String| {
-        let message = format!("`{}` refers to a file and has to be resolved before the text is sent", entry.key);
+        let message = format!(
+            "`{}` refers to a file and must be resolved before the compose file is sent to the daemon",
+            entry.key
+        );
         Diagnostic::new(Severity::Error, ErrorCode::ValidationFailed, message).at(&entry.at).field(field)
     };
     if let Some(include) = document.remove("include") {

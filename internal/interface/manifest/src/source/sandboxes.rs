@@ -20,7 +20,7 @@ pub(super) fn add_services(reader: &mut ProjectReader<'_>, tree: &mut Node, temp
     for template in templates.entries() {
         if services.get(&template.key).is_some() {
             let text =
-                format!("the compose file has a service {}; give the template another name", quote(&template.key));
+                format!("the compose file already has a service named {}; rename the template", quote(&template.key));
             reader.error(&template.at, &format!("sandboxes.templates.{}", template.key), text);
             continue;
         }

@@ -79,7 +79,7 @@ fn files(
     }
     if let Some(node) = jaco.and_then(|jaco| jaco.get("environment")).filter(|node| !node.is_null()) {
         let Some(path) = node.as_str().filter(|path| !path.is_empty()) else {
-            reader.diagnostics.push(located(node.mismatch("the path of a file"), "environment"));
+            reader.diagnostics.push(located(node.mismatch("a file path"), "environment"));
             return None;
         };
         let directory = paths::directory(request.jaco_path.as_deref().unwrap_or_default());
@@ -99,7 +99,8 @@ fn files(
         return Some(Vec::new());
     }
     if request.jaco_path.is_some() {
-        let message = format!("variables come from {}; `environment:` in jaco.yaml chooses the file", quote(&default));
+        let message =
+            format!("using variables from {}; set `environment:` in jaco.yaml to select the env file", quote(&default));
         let mut note = Diagnostic::new(Severity::Note, ErrorCode::ValidationFailed, message);
         note.details.insert(INFORMS.to_owned(), "variables".to_owned());
         reader.diagnostics.push(note);

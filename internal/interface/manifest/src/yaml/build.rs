@@ -111,7 +111,7 @@ impl Builder {
 
     pub(super) fn alias(&mut self, anchor: usize, at: &Position) -> Result<(), Box<Diagnostic>> {
         let Some(anchored) = self.anchors.get(&anchor) else {
-            let message = "this alias stands inside the value that it names, which would never end";
+            let message = "recursive alias: the alias is inside the value that it refers to";
             return Err(refused(message, at));
         };
         let depth = self.frames.len() + depth_of(&anchored.node, self.budget.depth);
@@ -183,11 +183,11 @@ impl Builder {
                 }
                 None => {
                     let Value::Scalar(scalar) = node.value else {
-                        let message = "a key must be a string, not a list or a map";
+                        let message = "a key must be a string, not a list or a mapping";
                         return Err(refused(message, &node.at));
                     };
                     if scalar.is_null() {
-                        let message = "a key is missing before the `:`";
+                        let message = "missing key before `:`";
                         return Err(refused(message, &node.at));
                     }
                     *key = Some(Key { merge: plain && scalar.text == "<<", text: scalar.text, at: node.at });
@@ -222,13 +222,13 @@ impl Builder {
         } else {
             return Ok(());
         };
-        let message = format!("the document has more than {limit} {what} once its aliases are expanded");
+        let message = format!("the document exceeds the limit of {limit} {what} after its aliases are expanded");
         Err(too_large(message, limit, at))
     }
 
     fn too_deep(&self, at: &Position) -> Box<Diagnostic> {
         let limit = self.budget.depth;
-        too_large(format!("maps and lists stand more than {limit} deep in each other"), limit, at)
+        too_large(format!("mappings and lists are nested more than {limit} levels deep"), limit, at)
     }
 
     /// Returns the dotted path of the next value.
@@ -271,9 +271,9 @@ impl Builder {
                 }
                 let path = self.path();
                 let field = if path.is_empty() { entry.key.clone() } else { format!("{path}.{}", entry.key) };
-                let hint = if entry.key == "<<" { "; several maps are merged with `<<: [*a, *b]`" } else { "" };
+                let hint = if entry.key == "<<" { "; to merge several mappings, write `<<: [*a, *b]`" } else { "" };
                 let first = format!("{}:{}", first.line, first.column);
-                let message = format!("the key {} is already there, at {first}{hint}", super::quote(&entry.key));
+                let message = format!("duplicate key {}, first defined at {first}{hint}", super::quote(&entry.key));
                 self.invalid(message, &entry.at, &field);
             } else {
                 seen.insert(entry.key.clone(), entry.at.clone());
@@ -310,7 +310,7 @@ impl Builder {
                     match item.value {
                         Value::Map(entries) => all.extend(entries),
                         Value::Scalar(_) | Value::List(_) => {
-                            let message = format!("`<<` merges maps, and this is {}", item.kind());
+                            let message = format!("`<<` can merge only mappings, not {}", item.kind());
                             self.invalid(message, &item.at, &field);
                         }
                     }
@@ -318,7 +318,7 @@ impl Builder {
                 all
             }
             Value::Scalar(_) => {
-                let message = format!("`<<` needs a map or a list of maps, not {}", merge.value.kind());
+                let message = format!("`<<` requires a mapping or a list of mappings, not {}", merge.value.kind());
                 self.invalid(message, &merge.value.at, &field);
                 Vec::new()
             }
@@ -341,7 +341,7 @@ impl Builder {
             "!reset" => Meaning::Merge(MergeTag::Reset),
             "!override" => Meaning::Merge(MergeTag::Override),
             _ => {
-                let message = format!("the tag {} has no meaning in a manifest; remove it", super::quote(&text));
+                let message = format!("unsupported YAML tag {}; remove it", super::quote(&text));
                 let path = self.path();
                 self.invalid(message, &tagged.at, &path);
                 Meaning::Nothing

@@ -90,7 +90,8 @@ fn parse_failed(message: impl Into<String>, at: &Position) -> Box<Diagnostic> {
 /// because the parser treats a NUL as the end of the input.
 fn decode<'a>(file: &Arc<str>, text: &'a [u8], budget: Budget) -> Result<&'a str, Box<Diagnostic>> {
     if text.len() > budget.text_bytes {
-        let message = format!("the file has {} bytes; at most {} are read", text.len(), budget.text_bytes);
+        let message =
+            format!("the file is {} bytes, which exceeds the limit of {} bytes", text.len(), budget.text_bytes);
         let mut diagnostic = Diagnostic::new(Severity::Error, ErrorCode::RequestTooLarge, message);
         diagnostic.at = Some(Position { file: Arc::clone(file), line: 1, column: 1 });
         diagnostic.details.insert("limit".to_owned(), budget.text_bytes.to_string());
@@ -100,12 +101,12 @@ fn decode<'a>(file: &Arc<str>, text: &'a [u8], budget: Budget) -> Result<&'a str
     let decoded = std::str::from_utf8(text).map_err(|error| {
         let valid = text.get(..error.valid_up_to()).unwrap_or_default();
         let at = position_after(file, &String::from_utf8_lossy(valid));
-        parse_failed("the file is not UTF-8 text", &at)
+        parse_failed("the file is not valid UTF-8", &at)
     })?;
     match decoded.char_indices().find(|(_, c)| !printable(*c)) {
         Some((index, c)) => {
             let at = position_after(file, decoded.get(..index).unwrap_or_default());
-            Err(parse_failed(format!("the character U+{:04X} is not allowed in YAML", u32::from(c)), &at))
+            Err(parse_failed(format!("character U+{:04X} is not allowed in YAML", u32::from(c)), &at))
         }
         None => Ok(decoded),
     }
@@ -140,9 +141,12 @@ fn read_events(text: &str, builder: &mut Builder, padding: &Padding) -> Result<(
             let at = place(builder, marker);
             let has_hard_space =
                 text.lines().skip(at.line.saturating_sub(2)).take(2).any(|line| line.contains('\u{A0}'));
-            let hint =
-                if has_hard_space { "; there is a no-break space (U+00A0) here, which looks like a blank" } else { "" };
-            let diagnostic = parse_failed(format!("not valid YAML: {}{hint}", error.info()), &at);
+            let hint = if has_hard_space {
+                "; replace the no-break space (U+00A0) near this position, which looks like a regular space"
+            } else {
+                ""
+            };
+            let diagnostic = parse_failed(format!("invalid YAML: {}{hint}", error.info()), &at);
             match Slip::of(error.info()) {
                 Some(slip) => Stop::Repairable { slip, index: marker.index(), line: at.line, diagnostic },
                 None => Stop::Refused(diagnostic),
@@ -154,7 +158,7 @@ fn read_events(text: &str, builder: &mut Builder, padding: &Padding) -> Result<(
             Event::DocumentStart(_) => {
                 documents += 1;
                 if documents > 1 {
-                    let message = "a second YAML document begins here; a manifest is one document";
+                    let message = "unexpected second YAML document; a manifest must be a single document";
                     return Err(parse_failed(message, &at).into());
                 }
             }

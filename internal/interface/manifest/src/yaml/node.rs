@@ -192,7 +192,7 @@ impl Node {
         match &self.value {
             Value::Scalar(scalar) => scalar.kind(),
             Value::List(_) => "a list",
-            Value::Map(_) => "a map",
+            Value::Map(_) => "a mapping",
         }
     }
 
@@ -218,14 +218,14 @@ impl Node {
 
     /// Like [`Node::as_map`], but returns an error that describes the actual value.
     pub fn expect_map(&self) -> Result<&[Entry], Box<Diagnostic>> {
-        self.as_map().ok_or_else(|| Box::new(self.mismatch("a map")))
+        self.as_map().ok_or_else(|| Box::new(self.mismatch("a mapping")))
     }
 
     /// Returns a type mismatch error at this value's position. The caller adds the field and the service. An
     /// interpolated value is not shown, because it may be secret.
     pub fn mismatch(&self, expected: &str) -> Diagnostic {
         let message = match self.as_scalar() {
-            Some(scalar) if scalar.interpolated => format!("must be {expected}, not what the variables make of it"),
+            Some(scalar) if scalar.interpolated => format!("must be {expected}, not the interpolated value"),
             Some(scalar) if !scalar.is_null() => {
                 format!("must be {expected}, not {}", super::scalar::quote(&scalar.text))
             }

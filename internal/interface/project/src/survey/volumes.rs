@@ -127,7 +127,7 @@ impl Surveyor<'_> {
             }
             Err(_) if self.is_preview() => self.note(path, Found::EmptiedData, Becomes::EmptiedVolume),
             Err(why) => {
-                let found = Found::LiveData(format!("it looks like live data, as {why}"));
+                let found = Found::LiveData(format!("the directory looks like live data, because {why}"));
                 self.note(path, found, Becomes::NotSent(why.to_string()));
             }
         }

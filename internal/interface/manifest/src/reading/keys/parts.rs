@@ -8,28 +8,35 @@ pub static BUILD: Table = Table {
     keys: &[
         yes("additional_contexts"),
         yes("args"),
-        note("cache_from", "`cache_from` has no effect: the node that builds keeps its own cache"),
-        note("cache_to", "`cache_to` has no effect: the node that builds keeps its own cache"),
+        note("cache_from", "`cache_from` has no effect; the build node keeps its own build cache"),
+        note("cache_to", "`cache_to` has no effect; the build node keeps its own build cache"),
         yes("context"),
         yes("dockerfile"),
         yes("dockerfile_inline"),
-        no("entitlements", "a build gets no privileges; `network: host` gives it the network of the node"),
-        later("extra_hosts", "use the address itself, or a name that the nodes resolve"),
+        no(
+            "entitlements",
+            "builds cannot be granted entitlements; use `network: host` for access to the node's network",
+        ),
+        later("extra_hosts", "use the IP address directly, or a name that the nodes can resolve"),
         no("isolation", super::WINDOWS),
         yes("labels"),
         yes("network"),
         yes("no_cache"),
-        no("platforms", "the image is built for the nodes that run it; the service's `platform` chooses among them"),
-        no("privileged", "a build gets no privileges; remove it"),
-        no("provenance", "built images have no attestations; remove it"),
+        no(
+            "platforms",
+            "not supported, because the image is built for the nodes that run it; use the service's `platform` to \
+             choose among them",
+        ),
+        no("privileged", "privileged builds are not supported; remove the key"),
+        no("provenance", "build attestations are not supported; remove the key"),
         yes("pull"),
-        no("sbom", "built images have no attestations; remove it"),
+        no("sbom", "build attestations are not supported; remove the key"),
         yes("secrets"),
-        later("shm_size", "remove it, or mount a tmpfs in the step that needs the room"),
-        no("ssh", "the node that builds has no SSH agent; pass the key under `secrets`"),
-        note("tags", "`tags` has no effect: the image stays in the cluster, which names it by its digest"),
+        later("shm_size", "remove the key, or mount a tmpfs in the build step that needs the space"),
+        no("ssh", "the build node has no SSH agent; pass the SSH key under `secrets`"),
+        note("tags", "`tags` has no effect; the image stays in the cluster and is referenced by its digest"),
         yes("target"),
-        later("ulimits", "remove it, or call `ulimit` in the step"),
+        later("ulimits", "remove the key, or call `ulimit` in the build step"),
     ],
 };
 
@@ -37,7 +44,7 @@ pub static BUILD: Table = Table {
 pub static DEPLOY: Table = Table {
     scope: "deploy",
     keys: &[
-        later("endpoint_mode", "remove it: a service name already resolves to all its replicas"),
+        later("endpoint_mode", "remove the key; a service name already resolves to all of the service's replicas"),
         yes("labels"),
         yes("mode"),
         yes("placement"),
@@ -117,11 +124,11 @@ pub static ATTACHMENT: Table = Table {
         yes("aliases"),
         yes("driver_opts"),
         yes("gw_priority"),
-        later("interface_name", "remove it: the first network is eth0"),
+        later("interface_name", "remove the key; the interface of the first network is eth0"),
         yes("ipv4_address"),
-        later("ipv6_address", "use the service's name: it resolves inside the network"),
-        later("link_local_ips", "remove it"),
-        no("mac_address", "a fixed MAC address is not offered; remove it"),
+        later("ipv6_address", "use the service name, which resolves within the network"),
+        later("link_local_ips", "remove the key"),
+        no("mac_address", "fixed MAC addresses are not supported; remove the key"),
         yes("priority"),
     ],
 };
@@ -130,7 +137,7 @@ pub static ATTACHMENT: Table = Table {
 pub static PORT: Table = Table {
     scope: "ports",
     keys: &[
-        note("app_protocol", "`app_protocol` has no effect: the bytes are passed on as they are"),
+        note("app_protocol", "`app_protocol` has no effect; traffic is forwarded unchanged"),
         yes("host_ip"),
         yes("mode"),
         note("name", "a port's `name` has no effect"),
@@ -170,7 +177,7 @@ pub static MOUNT_BIND: Table = Table {
 /// `volume` in the long syntax of `volumes`.
 pub static MOUNT_VOLUME: Table = Table {
     scope: "volumes.volume",
-    keys: &[later("labels", "put them on the top-level volume"), yes("nocopy"), yes("subpath")],
+    keys: &[later("labels", "set the labels on the top-level volume instead"), yes("nocopy"), yes("subpath")],
 };
 
 /// `tmpfs` in the long syntax of `volumes`.
@@ -183,11 +190,11 @@ pub static ULIMIT: Table = Table { scope: "ulimits", keys: &[yes("hard"), yes("s
 pub static NETWORK: Table = Table {
     scope: "network",
     keys: &[
-        note("attachable", "`attachable` has no effect: a network belongs to its deployment"),
+        note("attachable", "`attachable` has no effect; networks are private to their deployment"),
         yes("driver"),
         yes("driver_opts"),
         yes("enable_ipv4"),
-        later("enable_ipv6", "remove it: containers have IPv4"),
+        later("enable_ipv6", "remove the key; containers use only IPv4"),
         yes("external"),
         yes("internal"),
         yes("ipam"),
@@ -248,7 +255,7 @@ pub static HOOK: Table = Table {
     keys: &[
         yes("command"),
         yes("environment"),
-        no("privileged", "a hook has the privileges of its container; use `user: root` or `cap_add`"),
+        no("privileged", "a hook always runs with the privileges of its container; use `user: root` or `cap_add`"),
         yes("user"),
         yes("working_dir"),
     ],
