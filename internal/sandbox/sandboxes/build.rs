@@ -32,5 +32,5 @@ fn compile(arguments: &[&str]) -> Result<(), Box<dyn Error>> {
     if rustc.status()?.success() {
         return Ok(());
     }
-    Err("the agent of sandboxes was not built; it needs a static C library (libc6-dev, or glibc-static)".into())
+    Err("cannot build the sandbox agent; it requires a static C library (libc6-dev or glibc-static)".into())
 }

@@ -116,7 +116,7 @@ impl Action {
         let target = fields.text("target");
         // The target appears in a command, which must have the same effect when it is pasted into a shell.
         if target.is_empty() || target.starts_with('-') || target.contains(char::is_control) {
-            return Err(UserError::new(ErrorCode::Usage, format!("{target:?} is no name of anything")));
+            return Err(UserError::new(ErrorCode::Usage, format!("invalid target {target:?}")));
         }
         Ok(verb.on(target))
     }
@@ -158,35 +158,47 @@ impl Action {
         let target = &self.target;
         match self.verb {
             Verb::Scale { replicas } => format!(
-                "{target} gets {}. The next apply sets the number of its files again.",
+                "{target} will be scaled to {}. The next apply resets the replica count to the value in the \
+                 project's files.",
                 crate::parts::counted(replicas as usize, "replica")
             ),
             Verb::Restart => {
                 format!(
-                    "The containers of {target} are replaced in turn, with the newest image of their tag. \
-                 Those that are stopped start."
+                    "The containers of {target} will be replaced in a rolling restart, using the latest image for \
+                     their tag. Stopped containers will be started."
                 )
             }
-            Verb::Stop => format!("The containers of {target} stop until the next start or apply. Volumes stay."),
-            Verb::Start => format!("What is stopped of {target} starts again."),
+            Verb::Stop => {
+                format!("The containers of {target} will be stopped until the next start or apply. Volumes are kept.")
+            }
+            Verb::Start => format!("The stopped containers of {target} will be started."),
             Verb::Rollback { to } => {
-                format!("{target} gets the settings of revision {to} again. Its data stays as it is now.")
+                format!(
+                    "{target} will be rolled back to the configuration of revision {to}. Its data is not rolled \
+                     back."
+                )
             }
-            Verb::Pause => format!("No further replica of {target} is replaced until the rollout is resumed."),
-            Verb::Resume => format!("The rollout of {target} goes on."),
+            Verb::Pause => {
+                format!("The rollout of {target} will be paused. No more replicas are replaced until you resume it.")
+            }
+            Verb::Resume => format!("The rollout of {target} will resume."),
             Verb::Abort { revision } => format!(
-                "Revision {revision} is given up. The whole deployment returns to the last revision whose rollouts \
-                 have completed."
+                "Revision {revision} will be aborted. The entire deployment will roll back to the last stable \
+                 revision, the newest one whose rollouts all completed."
             ),
-            Verb::RunJob => format!("The job {target} runs once, now."),
+            Verb::RunJob => format!("The job {target} will run once, immediately."),
             Verb::Drain => format!(
-                "The replicas of {target} move to other nodes, and it gets no new ones. Replicas with data stay."
+                "The replicas on {target} will be rescheduled to other nodes, and no new replicas will be scheduled \
+                 on it. Stateful replicas stay on the node."
             ),
-            Verb::Uncordon => format!("{target} takes replicas again."),
+            Verb::Uncordon => format!("New replicas can be scheduled on {target} again."),
             Verb::Silence { hours } => {
-                format!("No message about {target} is sent for {}.", crate::parts::counted(hours as usize, "hour"))
+                format!(
+                    "Alert notifications for {target} will be silenced for {}.",
+                    crate::parts::counted(hours as usize, "hour")
+                )
             }
-            Verb::EndSilence => format!("Messages about {target} are sent again."),
+            Verb::EndSilence => format!("Alert notifications for {target} will be sent again."),
         }
     }
 

@@ -18,11 +18,12 @@ impl Query {
 }
 
 pub(crate) fn number<N: std::str::FromStr>(what: &str, text: &str) -> Result<N, UserError> {
-    text.parse().map_err(|_| UserError::new(ErrorCode::Usage, format!("{what} must be a whole number, not {text:?}")))
+    text.parse()
+        .map_err(|_| UserError::new(ErrorCode::Usage, format!("{what} must be a non-negative integer, not {text:?}")))
 }
 
 pub(crate) fn no_such_page() -> UserError {
-    UserError::new(ErrorCode::RouteNotFound, "the dashboard has no such page")
+    UserError::new(ErrorCode::RouteNotFound, "dashboard page not found")
 }
 
 /// Builds a URL from a path and the fields that are not empty.

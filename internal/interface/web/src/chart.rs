@@ -40,7 +40,7 @@ pub(crate) fn chart(history: &v1::UsageHistory, curve: &v1::Curve, quantity: &Qu
                 span.faint {
                     "mean " (figure(curve.mean)) " · "
                     @if let Some(point) = peak_point {
-                        a href=(logs_at(curve, time_ms(point), history.step_ms)) title="The logs of that time" { "peak " (figure(curve.peak)) }
+                        a href=(logs_at(curve, time_ms(point), history.step_ms)) title="Show the logs for this time" { "peak " (figure(curve.peak)) }
                     } @else {
                         "peak " (figure(curve.peak))
                     }

@@ -14,7 +14,9 @@ const FORM_TIME: Duration = Duration::from_secs(10);
 
 pub(crate) async fn read_form(body: Body) -> Result<Bytes, UserError> {
     let Ok(Ok(form)) = tokio::time::timeout(FORM_TIME, Limited::new(body, FORM_BYTES).collect()).await else {
-        let text = format!("the request has more than {FORM_BYTES} bytes, or has not arrived; nothing was changed");
+        let text = format!(
+            "the request body is larger than {FORM_BYTES} bytes or was not received in time; nothing was changed"
+        );
         return Err(UserError::new(ErrorCode::Usage, text));
     };
     Ok(form.to_bytes())

@@ -34,7 +34,7 @@ pub(crate) fn document(visitor: &Visitor, heading: &Heading, content: &Markup) -
     let cluster = Some(visitor.cluster.cluster_name.as_str()).filter(|name| *name != visitor.cluster.cluster_id);
     let is_offered = |(_, address): &(&str, &str)| *address != "/alerts" || !visitor.is_limited;
     let body = html! {
-        a.skip href="#page" { "Skip to the content" }
+        a.skip href="#page" { "Skip to content" }
         header.side {
             a.brand href="/" { img src=(ICON.address()) alt="" width="26" height="26"; span { "JACO" @if let Some(name) = cluster { small title=(name) { (name) } } } }
             nav aria-label="Sections" {
@@ -60,7 +60,7 @@ pub(crate) fn with_notice(visitor: &Visitor, content: &Markup) -> Markup {
     html! {
         div #majority role="status" {
             @if visitor.cut_off_for.is_some() {
-                p.notice.bad { strong { "This node reaches no majority." } " What it shows may be old, and nothing can be changed here." }
+                p.notice.bad { strong { "This node cannot reach a quorum." } " The data shown may be stale, and you cannot make changes through this node." }
             }
         }
         (content)
@@ -82,7 +82,7 @@ pub(crate) fn explained(error: &UserError) -> Markup {
         section.card.padded {
             p { (prose(&error.message)) }
             @if matches!(error.code, ErrorCode::TokenInvalid | ErrorCode::TokenRevoked) {
-                p { "With a valid token, run " code { "jaco ui" } " again. For the dashboard's domain, run " code { "jaco ui --link" } "." }
+                p { "Run " code { "jaco ui" } " again with a valid token. If you use the dashboard's domain, run " code { "jaco ui --link" } "." }
             }
             p.faint { "Error code: " code { (error.code) } }
         }
@@ -91,11 +91,11 @@ pub(crate) fn explained(error: &UserError) -> Markup {
 
 fn title_of(error: &UserError) -> &'static str {
     match (error.code, error.code.exit_code()) {
-        (ErrorCode::TokenInvalid | ErrorCode::TokenRevoked, _) => "Your login has ended",
-        (ErrorCode::OutcomeUnknown, _) => "It is not known whether that has happened",
+        (ErrorCode::TokenInvalid | ErrorCode::TokenRevoked, _) => "Your session has ended",
+        (ErrorCode::OutcomeUnknown, _) => "The outcome of the request is unknown",
         (_, 4) => "Not found",
-        (_, 5) => "Not allowed",
-        (_, _) => "That did not work",
+        (_, 5) => "Permission denied",
+        (_, _) => "Request failed",
     }
 }
 

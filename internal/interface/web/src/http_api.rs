@@ -66,7 +66,7 @@ fn json(view: &impl Serialize, staleness: &Staleness) -> Result<Response<Body>, 
     } else {
         serde_json::to_string_pretty(view)
     };
-    let text = text.map_err(|error| UserError::internal("the answer cannot be written as JSON", error))?;
+    let text = text.map_err(|error| UserError::internal("cannot serialize the response as JSON", error))?;
     Ok(confined(StatusCode::OK, JSON, Body::new(text + "\n")))
 }
 

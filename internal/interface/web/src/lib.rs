@@ -66,7 +66,7 @@ pub async fn answer(request: Request<Body>, services: OwnServices) -> Response<B
     let answered = match *request.method() {
         Method::GET => show(visit, &path, &request).await,
         Method::POST => act(&visit, &path, request.into_body()).await,
-        _ => Err(UserError::new(ErrorCode::Usage, "the dashboard answers GET and POST")
+        _ => Err(UserError::new(ErrorCode::Usage, "the dashboard supports only GET and POST requests")
             .with(answers::ALLOWED_METHODS, "GET, POST")),
     };
     answered.unwrap_or_else(|error| answers::refusal(&error, answers::HTML, frame::failure(Some(&visitor), &error).0))

@@ -20,7 +20,7 @@ pub fn page(status: StatusCode, wanted: Option<&Uri>) -> Response<Body> {
     let wanted = wanted.and_then(Uri::path_and_query).map(|address| address.as_str().trim_start_matches(['/', '\\']));
     let way_on = html! {
         // A browser omits the session cookie when it follows a link from another site.
-        @if let Some(wanted) = wanted { p.faint { "Logged in already? " a href={ "/" (wanted) } { "Go on" } } }
+        @if let Some(wanted) = wanted { p.faint { "Already logged in? " a href={ "/" (wanted) } { "Continue" } } }
     };
     answers::page(status, document(&html! {}, &way_on))
 }
@@ -42,8 +42,8 @@ fn document(above: &Markup, below: &Markup) -> Markup {
             h1 { img src=(ICON.address()) alt="" width="30" height="30"; "Log in to JACO" }
             (above)
             form.card.padded #login method="post" action="/login" {
-                p { "Run " code { "jaco ui --link" } ". Open its link, or type its code here within a minute." }
-                label for="code" { "Code" }
+                p { "Run " code { "jaco ui --link" } ", and then open the link or enter the code here within one minute." }
+                label for="code" { "Login code" }
                 input #code name="code" required autofocus autocomplete="off" autocapitalize="characters" spellcheck="false"
                     placeholder="XXXX-XXXX-XXXX-XXXX";
                 button.primary { "Log in" }

@@ -119,7 +119,7 @@ pub(crate) fn empty(sentence: &str, command: &str) -> Markup {
 
 /// Renders the number of items omitted from a long list, and the command that lists them all.
 pub(crate) fn left_out(count: usize, shown: usize, command: &str) -> Markup {
-    html! { @if count > shown { p.more { "And " (count - shown) " more: " code { (command) } } } }
+    html! { @if count > shown { p.more { "Not shown: " (count - shown) " more. To see all, run " code { (command) } } } }
 }
 
 pub(crate) fn pairs<'a>(pairs: impl IntoIterator<Item = (&'a String, &'a String)>) -> Markup {
@@ -133,7 +133,7 @@ pub(crate) fn pairs<'a>(pairs: impl IntoIterator<Item = (&'a String, &'a String)
 /// Renders the last output of a failed container and of its health check.
 pub(crate) fn outputs(details: &BTreeMap<String, String>) -> Markup {
     html! {
-        @for (key, heading) in [("health_output", "Its health check printed"), ("last_log", "The last lines of its log")] {
+        @for (key, heading) in [("health_output", "Health check output"), ("last_log", "Last log lines")] {
             @if let Some(output) = details.get(key).filter(|output| !output.trim().is_empty()) {
                 figure.output { figcaption { (heading) } pre { (printable(output.trim_end())) } }
             }

@@ -21,20 +21,20 @@ pub(crate) enum KeyError {
     #[error(transparent)]
     AccountNotEncoded(serde_json::Error),
     /// The parser's message is omitted, because it may quote the account key.
-    #[error("the account is damaged")]
+    #[error("the stored ACME account is corrupt")]
     AccountDamaged,
-    #[error("the account is gone")]
+    #[error("the ACME account no longer exists")]
     AccountGone,
 }
 
 /// Why a job ended without storing a result.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum JobError {
-    #[error("the leader's clock is wrong, so the certificate is not replaced; set the clock")]
+    #[error("cannot replace the certificate because the leader's clock is wrong; correct the clock")]
     WrongClock,
-    #[error("the trusted roots cannot be loaded")]
+    #[error("cannot load the trusted root certificates")]
     Roots(#[source] Box<dyn std::error::Error + Send + Sync>),
-    #[error("the job broke off")]
+    #[error("the certificate job terminated unexpectedly")]
     BrokeOff(#[source] JoinError),
     #[error(transparent)]
     Key(#[from] KeyError),
@@ -46,36 +46,36 @@ pub(crate) enum JobError {
 /// Why an operator command is rejected.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ChangeError {
-    #[error("a node runs a version without this command: upgrade every node first")]
+    #[error("a node runs a version that does not support this command; upgrade all nodes first")]
     UpgradePending,
     #[error(transparent)]
     BadCertificate(WebError),
     #[error("the certificate has no DNS name in subjectAltName, so no browser accepts it")]
     NoDnsName,
-    #[error("the certificate of {name} has expired at {}; get a new one", date(*.at_ms))]
+    #[error("the certificate for {name} expired at {}; obtain a new one", date(*.at_ms))]
     Expired { name: Domain, at_ms: u64 },
-    #[error("the certificate of {name} is valid only from {}; add it then", date(*.from_ms))]
+    #[error("the certificate for {name} is not valid until {}; add it after that time", date(*.from_ms))]
     NotValidYet { name: Domain, from_ms: u64 },
-    #[error("a cluster has at most {limit} custom certificates; remove one with `jaco certificate remove`")]
+    #[error("a cluster can have at most {limit} custom certificates; remove one with `jaco certificate remove`")]
     TooManyCertificates { limit: usize },
     #[error(
-        "it would replace the certificate that serves {routed}, and does not cover that name; \
-         if that is meant, run `jaco certificate remove '{name}'` first"
+        "this certificate would replace the one that serves {routed}, but does not cover that domain; if this is \
+         intended, run `jaco certificate remove '{name}'` first"
     )]
     LosesCover { name: Domain, routed: Domain },
-    #[error("no custom certificate is named {name}; the one that covers it is named '{covering}'")]
+    #[error("no custom certificate is named {name}; the certificate that covers this domain is named '{covering}'")]
     NamedOtherwise { name: Domain, covering: Domain },
-    #[error("no custom certificate is named {0}; certificates that JACO has got itself go with their routes")]
+    #[error("no custom certificate is named {0}; certificates that JACO manages are deleted with their routes")]
     NotCustom(Domain),
-    #[error("{0} has no failed order; `jaco certificate list` shows its state")]
+    #[error("{0} has no failed order to retry; run `jaco certificate list` to see its status")]
     NothingToRetry(Domain),
-    #[error("the CA's limits allow no order for {domain} before {}; it is made then", date(*.until_ms))]
+    #[error("the CA does not allow an order for {domain} until {}; the order is then retried automatically", date(*.until_ms))]
     HeldByCa { domain: Domain, until_ms: u64 },
-    #[error("--domains takes 1 to {limit} domains without `*.`; each includes all names below it")]
+    #[error("--domains requires 1 to {limit} domains without `*.`; each domain includes all its subdomains")]
     BadZones { limit: usize },
     #[error(
-        "there is an internal authority for {zones}; \
-         --replace makes a new root, which every client has to install again"
+        "an internal CA already exists for {zones}; --replace creates a new root certificate, which must be \
+         installed on every client"
     )]
     AuthorityExists { zones: String },
     #[error(transparent)]
@@ -90,15 +90,15 @@ pub(crate) enum ChangeError {
 /// Why `jaco cluster set` is rejected.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum SettingError {
-    #[error("the leader has not stored the settings yet; try again")]
+    #[error("the leader has not stored the cluster settings yet; try again")]
     NotStoredYet,
     #[error("{key}: {problem}")]
     Refused { key: String, problem: SettingProblem },
-    #[error("acme_eab_key_id and acme_eab_hmac_key belong together; set both in one command")]
+    #[error("acme_eab_key_id and acme_eab_hmac_key must be used together; set both in one command")]
     HalfExternalAccount,
-    #[error("a node runs a version without the dashboard: upgrade every node first")]
+    #[error("a node runs a version that does not support the dashboard; upgrade all nodes first")]
     DashboardUpgradePending,
-    #[error("deployment {owner} has a route on {domain}; the dashboard needs a domain of its own")]
+    #[error("deployment {owner} has a route for {domain}; the dashboard requires a dedicated domain")]
     DashboardDomainTaken { domain: Domain, owner: DeploymentName },
     #[error(transparent)]
     Key(#[from] KeyError),
@@ -107,13 +107,13 @@ pub(crate) enum SettingError {
 /// What is wrong with the key or value of one setting.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum SettingProblem {
-    #[error("the value is not an https URL")]
+    #[error("the value must be an https URL")]
     NoHttpsUrl,
-    #[error("the value is not an e-mail address")]
+    #[error("the value must be an email address")]
     NoEmailAddress,
-    #[error("the value is not base64url")]
+    #[error("the value must be base64url-encoded")]
     NoBase64,
-    #[error("the value is too long, or has spaces")]
+    #[error("the value is too long, or contains spaces or other invalid characters")]
     NoShortWord,
     #[error(transparent)]
     NoCertificate(WebError),
@@ -123,16 +123,16 @@ pub(crate) enum SettingProblem {
     SilenceOutOfRange,
     #[error("the value must be auto, internal or off")]
     NoTlsMode,
-    #[error("write one name, such as jaco.example.org")]
+    #[error("the value must be a single domain name, such as jaco.example.org")]
     NoSingleName,
-    #[error("it was fixed by `jaco cluster init`")]
+    #[error("this setting cannot be changed after `jaco cluster init`")]
     Fixed,
     #[error(
-        "the cluster has no such setting; `jaco cluster settings` lists them, \
-         and all others are in each node's jacod.yaml"
+        "unknown cluster setting; `jaco cluster settings` lists the cluster settings, and all other settings are in \
+         each node's jacod.yaml"
     )]
     UnknownKey,
-    #[error("the settings of the dashboard are dashboard_domain, dashboard_tls and dashboard_api")]
+    #[error("unknown dashboard setting; use dashboard_domain, dashboard_tls or dashboard_api")]
     UnknownDashboardKey,
 }
 
@@ -160,7 +160,7 @@ impl From<UpdateError<JobError>> for JobError {
 
 impl From<KeyError> for UserError {
     fn from(error: KeyError) -> Self {
-        UserError::internal("a key cannot be made, sealed or opened on this node", error)
+        UserError::internal("cannot generate, encrypt or decrypt a key on this node", error)
     }
 }
 

@@ -162,7 +162,7 @@ impl IssuerLoop {
                 continue;
             };
             if let Err(error) = &result {
-                tracing::warn!(%domain, %error, details = ?error.details, "work on a certificate was interrupted");
+                tracing::warn!(%domain, %error, details = ?error.details, "certificate job was interrupted");
             }
             job.task = None;
             job.rests_until = self.issuer.clock.monotonic() + result.unwrap_or(ERROR_PAUSE);

@@ -96,24 +96,21 @@ const OWN_AUTHORITY: &str = "run `jaco cluster set dashboard_tls=internal`";
 fn managed_supply<'a>(view: &'a View, domain: &Domain, tls: RouteTls) -> Supply<'a> {
     let blocked = |result, advice: &str| Supply::Blocked { result, advice: advice.to_owned() };
     let Some(acme) = view.get::<AcmeSettings>(CLUSTER_KEY) else {
-        return blocked("upgrade_pending", "certificates are issued once every node runs a version with HTTPS");
+        return blocked("upgrade_pending", "certificates are issued once all nodes run a version that supports HTTPS");
     };
     let is_private = !domain.as_str().contains('.') || PRIVATE_ZONES.iter().any(|zone| domain.is_within(zone));
     let is_dashboard = view.dashboard_domain() == Some(domain);
     if domain.as_str().parse::<IpAddr>().is_ok() {
-        blocked("not_a_name", "an address gets no certificate; use a name, or write `tls: off`")
+        blocked("not_a_name", "cannot issue a certificate for an IP address; use a domain name, or set `tls: off`")
     } else if tls == RouteTls::Internal {
         internal_supply(view.get(CLUSTER_KEY), domain)
     } else if !acme.enabled && is_private && is_dashboard {
-        blocked("acme_disabled", &format!("ACME is switched off; {OWN_AUTHORITY}, or `jaco certificate add`"))
+        blocked("acme_disabled", &format!("ACME is disabled; {OWN_AUTHORITY} or `jaco certificate add`"))
     } else if !acme.enabled {
-        blocked(
-            "acme_disabled",
-            "ACME is switched off; run `jaco cluster set acme_enabled=true`, or `jaco certificate add`",
-        )
+        blocked("acme_disabled", "ACME is disabled; run `jaco cluster set acme_enabled=true` or `jaco certificate add`")
     } else if is_private && acme.ca == LETS_ENCRYPT {
-        let way_out = if is_dashboard { OWN_AUTHORITY } else { "write `tls: internal` or `tls: off` on its routes" };
-        blocked("not_public", &format!("no public CA knows this name; {way_out}"))
+        let way_out = if is_dashboard { OWN_AUTHORITY } else { "set `tls: internal` or `tls: off` on its routes" };
+        blocked("not_public", &format!("no public CA issues certificates for this domain; {way_out}"))
     } else {
         Supply::Managed(CertificateSource::Acme { directory: acme.ca.clone() })
     }
@@ -129,11 +126,13 @@ fn internal_supply<'a>(authority: Option<&InternalAuthority>, domain: &Domain) -
         Some(authority) => {
             let zones = list(&authority.domains);
             format!(
-                "the internal authority signs only for {zones}; a new root is needed: `jaco certificate authority --replace --domains {zones},{zone}`"
+                "the internal CA covers only {zones}; create a new root certificate with `jaco certificate \
+                 authority --replace --domains {zones},{zone}`"
             )
         }
         None => format!(
-            "there is no internal authority yet; name all your private zones at once, with commas, in `jaco certificate authority --domains {zone}`"
+            "the internal CA does not exist yet; create it, listing all your private domains separated by commas: \
+             `jaco certificate authority --domains {zone}`"
         ),
     };
     Supply::Blocked { result: "no_authority", advice }

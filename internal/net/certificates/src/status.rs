@@ -58,7 +58,7 @@ fn of_domain<'a>(view: &'a View, domain: &'a Domain, tls: RouteTls, now_ms: u64)
     let record = view.get::<ManagedCertificate>(domain.as_str());
     let environment = if tls == RouteTls::Internal { "internal" } else { "production" };
     let mut status = CertificateStatus::new(domain, environment, record.and_then(|record| record.issued.as_ref()));
-    let mut advice = "`jaco certificate list` says why it is not renewed";
+    let mut advice = "run `jaco certificate list` to see why it is not renewed";
     match (plan::supply(view, domain, tls, now_ms), record) {
         (Supply::Custom(custom), _) => {
             status = CertificateStatus::new(domain, "custom", Some(&custom.issued));
@@ -69,8 +69,8 @@ fn of_domain<'a>(view: &'a View, domain: &'a Domain, tls: RouteTls, now_ms: u64)
         (Supply::Managed(_), None) => {}
     }
     status.warning = status.issued.filter(|issued| plan::is_overdue(issued, now_ms)).map(|issued| {
-        let verb = if now_ms < issued.not_after_ms { "expires" } else { "has expired" };
-        format!("the certificate of {domain} {verb} at {}; {advice}", date(issued.not_after_ms))
+        let verb = if now_ms < issued.not_after_ms { "expires" } else { "expired" };
+        format!("the certificate for {domain} {verb} at {}; {advice}", date(issued.not_after_ms))
     });
     status
 }

@@ -114,7 +114,7 @@ impl Job {
             Ok(())
         })
         .await?;
-        tracing::info!(domain, environment, "a new certificate is in place");
+        tracing::info!(domain, environment, "issued a new certificate");
         Ok(())
     }
 
@@ -127,7 +127,7 @@ impl Job {
             environment,
             class = class.as_str(),
             error = failure.message,
-            "no certificate was issued"
+            "failed to obtain a certificate"
         );
         self.edit(|Edit { record, transaction, .. }| {
             let attempt = FailedAttempt { failure, goal: &self.goal, on_staging, at_ms: self.issuer.clock.now_ms() };

@@ -45,10 +45,10 @@ pub enum StartError {
     #[error("the ingress cannot listen for {}", .0.as_str().to_uppercase())]
     Listen(Scheme, #[source] io::Error),
     /// The access log file cannot be opened.
-    #[error("the access log cannot be written")]
+    #[error("cannot write to the access log")]
     AccessLog(#[source] io::Error),
     /// The system could not create a thread or an event queue.
-    #[error("the ingress cannot start a serving thread")]
+    #[error("the ingress cannot start a worker thread")]
     Thread(#[source] io::Error),
 }
 
@@ -181,10 +181,13 @@ impl Ingress {
                 // After a reboot, the mesh is not up yet, and this node's containers are not running.
                 self.shared.state().registry.count_as_starting(&table);
                 self.shared.apply(&table);
-                tracing::info!(routes = table.routes.len(), "serving the last known routes until the store is read");
+                tracing::info!(
+                    routes = table.routes.len(),
+                    "serving the last known routes until the cluster state is loaded"
+                );
             }
             Ok(None) => {}
-            Err(error) => tracing::warn!(error = &error as &dyn std::error::Error, "the route cache is not used"),
+            Err(error) => tracing::warn!(error = &error as &dyn std::error::Error, "ignoring the route cache"),
         }
     }
 

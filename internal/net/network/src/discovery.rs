@@ -111,7 +111,10 @@ impl Discovery {
         let container = container.to_owned();
         let request = Request::InContainer { cluster_id, container, last_namespace: None, task: Task::Await(callers) };
         if let Err(error) = self.shared.helper.call(request).await {
-            tracing::debug!(reason = error.to_string(), "a container is stopped without a look at its connections");
+            tracing::debug!(
+                reason = error.to_string(),
+                "cannot check a container's open connections; stopping it anyway"
+            );
         }
     }
 

@@ -18,11 +18,11 @@ const NAMED_ROUTES: usize = 5;
 /// Why this node cannot allocate addresses.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum AddressError {
-    #[error("no address is left in mesh_cidr {0}; remove a node")]
+    #[error("no free address left in mesh_cidr {0}; remove a node")]
     MeshExhausted(Ipv4Net),
     #[error(
-        "no free subnet is left in the pool {pool} for network {scope}{}; \
-         delete deployments, or begin a cluster with a larger ipam_pool",
+        "address pool {pool} has no free subnet for network {scope}{}; delete deployments, or create a cluster with \
+         a larger ipam_pool",
         routed_elsewhere(.host_routes)
     )]
     PoolExhausted { pool: Ipv4Net, scope: Scope, host_routes: Vec<Ipv4Net> },
@@ -33,68 +33,68 @@ fn routed_elsewhere(host_routes: &[Ipv4Net]) -> String {
         return String::new();
     }
     let named: Vec<String> = host_routes.iter().take(NAMED_ROUTES).map(ToString::to_string).collect();
-    format!(", and hosts route a part of it elsewhere ({})", named.join(", "))
+    format!(", and host routes overlap part of the pool ({})", named.join(", "))
 }
 
 /// Why this node's containers cannot be isolated. No container starts while this is the case.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum IsolationError {
-    #[error("the routes of the host cannot be read: {0}")]
+    #[error("cannot read the host's routes: {0}")]
     Routes(io::Error),
     #[error(
-        "the resolver cannot listen on port {port}: {error}; \
-         stop the program that has it (`ss -lntup sport = :{port}`), or set dns.port in jacod.yaml"
+        "the DNS resolver cannot listen on port {port}: {error}; stop the process that uses the port (`ss -lntup \
+         sport = :{port}`), or set dns.port in jacod.yaml"
     )]
     Resolver { port: u16, error: io::Error },
     #[error(transparent)]
     Firewall(#[from] FirewallError),
-    #[error("the network cannot be set up")]
+    #[error("cannot set up the network")]
     BrokeOff(#[from] JoinError),
 }
 
 /// Why this node cannot join or check the mesh.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum MeshError {
-    #[error("the mesh key cannot be kept: {0}")]
+    #[error("cannot load or save the mesh key: {0}")]
     Key(io::Error),
     #[error(transparent)]
     Address(#[from] AddressError),
-    #[error("the mesh cannot be checked")]
+    #[error("cannot check the mesh")]
     Check(#[source] io::Error),
 }
 
 /// Why a container's bridges, addresses or `resolv.conf` cannot be set up.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum BridgeError {
-    #[error("its revision is not stored any more")]
+    #[error("the replica's revision no longer exists")]
     RevisionGone,
-    #[error("an engine network {name:?} exists that is not this cluster's network {scope}; remove or rename it")]
+    #[error("Docker network {name:?} already exists and is not this cluster's network {scope}; remove or rename it")]
     ForeignNetwork { name: String, scope: Scope },
     #[error(transparent)]
     Address(AddressError),
-    #[error("the subnet {key} was freed meanwhile")]
+    #[error("subnet {key} was freed concurrently")]
     SubnetFreed { key: String },
-    #[error("network {scope} has no free address on this node, in {range}; add a node, or run fewer replicas")]
+    #[error("network {scope} has no free address in {range} on this node; add a node, or run fewer replicas")]
     SubnetFull { scope: Scope, range: Ipv4Net },
-    #[error("{} cannot be written: {error}", .path.display())]
+    #[error("cannot write {}: {error}", .path.display())]
     ResolverFile { path: PathBuf, error: io::Error },
-    #[error("the host's bridges cannot be tidied up")]
+    #[error("cannot remove orphaned bridges from the host")]
     LeftBridges(#[source] io::Error),
 }
 
 /// Why a sandbox network cannot be set up.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum SandboxError {
-    #[error("this node belongs to no cluster")]
+    #[error("this node is not part of a cluster")]
     NoCluster,
     #[error(
-        "sandboxes would reach each other on this node; \
-         run `modprobe br_netfilter` and `sysctl net.bridge.bridge-nf-call-iptables=1`"
+        "sandboxes on this node cannot be isolated from each other; run `modprobe br_netfilter` and `sysctl \
+         net.bridge.bridge-nf-call-iptables=1`"
     )]
     NoBridgeFilter,
-    #[error("no private range is free for a bridge of sandboxes")]
+    #[error("no private address range is free for a sandbox bridge")]
     NoFreeRange,
-    #[error("the routes cannot be read")]
+    #[error("cannot read the host's routes")]
     Routes(#[source] io::Error),
     #[error(transparent)]
     Engine(#[from] EngineError),
@@ -103,7 +103,7 @@ pub(crate) enum SandboxError {
 /// Why neither the daemon nor the network helper could execute a request.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum HelperError {
-    #[error("{own}, and the network helper does not answer ({error}): systemctl start jaco-network.socket")]
+    #[error("{own}, and the network helper is not responding ({error}); run `systemctl start jaco-network.socket`")]
     NoAnswer { own: io::Error, error: io::Error },
     /// The reason that the helper returned.
     #[error("{0}")]
@@ -129,21 +129,21 @@ pub(crate) enum LoopError {
     /// The reason from the node status.
     #[error("{0}")]
     Mesh(String),
-    #[error("the engine's rules may drop the traffic between nodes: {0}")]
+    #[error("Docker's firewall rules may drop traffic between nodes: {0}")]
     AcceptRules(HelperError),
-    #[error("net.ipv4.ip_forward cannot be read: {0}")]
+    #[error("cannot read net.ipv4.ip_forward: {0}")]
     Forwarding(io::Error),
     #[error(transparent)]
     Bridges(NetworkError),
-    #[error("the engine has not finished all changes of networks yet")]
+    #[error("Docker has not finished all network changes yet")]
     BridgesUnfinished,
-    #[error("a container with several networks may not reach other nodes: {0}")]
+    #[error("a container with multiple networks may be unable to reach other nodes: {0}")]
     ContainerRoutes(ContainerError),
-    #[error("a container may keep dialling a replaced one: {0}")]
+    #[error("a container may keep connecting to the stale address of a replaced container: {0}")]
     Redirects(ContainerError),
     #[error(transparent)]
     Probe(io::Error),
-    #[error("a node does not answer through the mesh")]
+    #[error("a node is not responding over the mesh")]
     SilentPeer,
 }
 

@@ -29,12 +29,14 @@ const READINGS: usize = 3;
 pub enum FirewallError {
     /// The kernel rejected the table.
     #[error(
-        "the kernel does not take the table `inet jaco`: {0}; jacod needs nftables with nat and fib, and CAP_NET_ADMIN"
+        "the kernel rejected the nftables table `inet jaco`: {0}; jacod requires nftables with nat and fib support, \
+         and CAP_NET_ADMIN"
     )]
     Refused(#[from] io::Error),
     /// The kernel accepted the table, but lists different contents.
     #[error(
-        "the table `inet jaco` differs from what jacod has just written; stop the program that changes it (`nft monitor`)"
+        "the nftables table `inet jaco` differs from what jacod just wrote; stop the process that modifies it (find \
+         it with `nft monitor`)"
     )]
     SelfTest,
 }
@@ -83,7 +85,7 @@ impl Firewall {
         // Otherwise, on a kernel without these modules, any deployer's sandbox template would break the firewall for
         // all deployments.
         self.write(without_limits)?;
-        tracing::warn!(%error, "the connections of sandboxes are not limited; that needs the modules nft_connlimit and nft_limit");
+        tracing::warn!(%error, "cannot limit sandbox connections; the kernel modules nft_connlimit and nft_limit are required");
         self.can_limit_connections = !error.is_lack_of_module();
         Ok(())
     }
@@ -95,7 +97,8 @@ impl Firewall {
         if !is_in_force {
             self.replace(&policy.table())?;
             if let Err(error) = conntrack::forget_udp_flows(&self.socket, before.as_ref(), &policy) {
-                tracing::warn!(%error, "UDP flows to removed replicas stay until they are idle");
+                tracing::warn!(%error, "cannot delete the conntrack entries of UDP flows to removed replicas; they \
+                                        remain until the flows are idle");
             }
         }
         self.applied = Some(policy);

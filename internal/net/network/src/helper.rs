@@ -163,7 +163,7 @@ async fn carry_out(engine: &dyn Engine, request: Request) -> io::Result<Outcome>
         return match task {
             // The container has stopped in the meantime, and gets a new namespace when it next starts.
             Task::SetRoutes(_) | Task::SetRules(_) | Task::Await(_) => Ok(Outcome::Done),
-            Task::Try { .. } => Err(io::Error::other("no such container of this cluster runs")),
+            Task::Try { .. } => Err(io::Error::other("no such container is running in this cluster")),
         };
     };
     let work = move || {
@@ -177,7 +177,10 @@ async fn carry_out(engine: &dyn Engine, request: Request) -> io::Result<Outcome>
     };
     // A pool thread must not be left in the namespace, so the task runs on a thread that exits afterward.
     tokio::task::spawn_blocking(|| {
-        std::thread::Builder::new().spawn(work)?.join().map_err(|_| io::Error::other("the work panicked"))?
+        std::thread::Builder::new()
+            .spawn(work)?
+            .join()
+            .map_err(|_| io::Error::other("the network namespace task panicked"))?
     })
     .await?
 }
@@ -207,7 +210,7 @@ async fn namespace_of(
 fn open_namespace(path: &Path) -> io::Result<File> {
     let namespace = File::open(path)?;
     if namespace.metadata()?.ino() == std::fs::metadata("/proc/self/ns/net")?.ino() {
-        return Err(io::Error::other("the container has the network of the host"));
+        return Err(io::Error::other("the container uses the host network"));
     }
     Ok(namespace)
 }

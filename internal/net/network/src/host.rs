@@ -140,8 +140,8 @@ impl Host {
             drivers.applied = None;
             match Socket::routing()?.set_bridges_up(BRIDGE_PREFIX) {
                 Ok(bridges) if bridges.is_empty() => {}
-                Ok(bridges) => tracing::warn!(?bridges, "another program has set bridges down; they are up again"),
-                Err(error) => tracing::warn!(%error, "cannot set a bridge up"),
+                Ok(bridges) => tracing::warn!(?bridges, "another process brought bridges down; brought them up again"),
+                Err(error) => tracing::warn!(%error, "cannot bring a bridge up"),
             }
             self.shared.set_local(|local| &mut local.host_routes, host_routes(cluster)?);
         }
@@ -175,7 +175,7 @@ impl Host {
             firewall.apply(policy)?;
         }
         if has_drifted {
-            tracing::warn!("another program has changed the table `inet jaco`; it was written again");
+            tracing::warn!("restored the nftables table `inet jaco` after another process modified it");
             self.repairs.send_modify(|repairs| *repairs += 1);
         }
         Ok(())
@@ -188,9 +188,12 @@ impl Host {
         let problem =
             drivers.mesh.apply(wanted.config.as_ref(), &wanted.unreachable).err().map(|error| match error.kind() {
                 io::ErrorKind::AddrInUse => {
-                    format!("another program has UDP port {}; set wg_port in jacod.yaml", self.shared.options.mesh_port)
+                    format!(
+                        "UDP port {} is in use by another process; set wg_port in jacod.yaml",
+                        self.shared.options.mesh_port
+                    )
                 }
-                _ => format!("the device {MESH} cannot be set up: {error}"),
+                _ => format!("cannot set up the mesh interface {MESH}: {error}"),
             });
         self.shared.report(NetworkProblem::Mesh, problem.as_deref());
         let peers = match &wanted.config {

@@ -216,7 +216,7 @@ async fn on_events(subscribe: fn() -> io::Result<Events>, matters: fn(u16, Recei
             }
         };
         let Err(error): io::Result<std::convert::Infallible> = follow.await;
-        tracing::debug!(%error, "the kernel announces no changes; they are found at the next tick");
+        tracing::debug!(%error, "cannot receive netlink notifications; changes are detected at the next periodic sync");
         tokio::time::sleep(TICK).await;
     }
 }

@@ -144,7 +144,8 @@ impl Redirector {
             return;
         }
         if let Err(error) = file::write(&held_file(&self.shared), &held) {
-            tracing::warn!(%error, "the addresses that containers have got from names will not outlive the daemon");
+            tracing::warn!(%error, "cannot save the addresses that containers have resolved; they will be lost when \
+                                    the daemon restarts");
         }
         state.saved = Some(held);
     }

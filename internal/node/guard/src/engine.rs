@@ -20,7 +20,7 @@ pub(crate) fn stop(socket: &Path, container: &str, grace: Duration) -> io::Resul
     match call(socket, "POST", &request, grace)? {
         // Stopped, not running, or not found.
         204 | 304 | 404 => Ok(()),
-        status => Err(io::Error::other(format!("the engine answers {status}"))),
+        status => Err(io::Error::other(format!("Docker responded with status {status}"))),
     }
 }
 
@@ -42,7 +42,7 @@ pub(crate) fn pause(socket: &Path, container: &str) -> io::Result<bool> {
     match call(socket, "POST", &format!("/containers/{container}/pause"), Duration::ZERO)? {
         204 => Ok(true),
         404 | 409 => Ok(false),
-        status => Err(io::Error::other(format!("the engine answers {status}"))),
+        status => Err(io::Error::other(format!("Docker responded with status {status}"))),
     }
 }
 

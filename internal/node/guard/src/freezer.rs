@@ -45,7 +45,8 @@ pub fn freeze(socket: &Path, mut input: impl BufRead + Send + 'static, mut outpu
     let mut words = order.split_whitespace();
     let is_whole = order.ends_with('\n');
     let limit_ms = if is_whole { words.next().and_then(|word| word.parse().ok()) } else { None };
-    let deadline = Instant::now() + Duration::from_millis(limit_ms.ok_or_else(|| io::Error::other("no order"))?);
+    let deadline = Instant::now()
+        + Duration::from_millis(limit_ms.ok_or_else(|| io::Error::other("missing or invalid freeze request"))?);
     let (tell, told) = mpsc::channel();
     // If the daemon never sends a line, the thread ends with the process.
     std::thread::Builder::new().spawn(move || tell.send(input.read_line(&mut String::new())))?;
@@ -117,7 +118,7 @@ fn pause_each<'a>(
 }
 
 /// Returns whether the container was still paused.
-#[expect(clippy::disallowed_methods, reason = "nothing tells this process when the engine is back")]
+#[expect(clippy::disallowed_methods, reason = "nothing notifies this process when Docker is back")]
 fn thaw(socket: &Path, container: &str) -> bool {
     let deadline = Instant::now() + ENGINE_RETURNS_WITHIN;
     loop {

@@ -62,7 +62,7 @@ pub struct GuardedContainer {
 #[derive(Debug, thiserror::Error)]
 pub enum OrdersError {
     /// A file in the directory is inaccessible.
-    #[error("{} cannot be used", path.display())]
+    #[error("cannot access {}", path.display())]
     File {
         /// The file.
         path: PathBuf,
@@ -71,13 +71,13 @@ pub enum OrdersError {
         source: io::Error,
     },
     /// The guard process could not be started.
-    #[error("the guard cannot be started")]
+    #[error("cannot start the guard")]
     Start(#[source] io::Error),
     /// The guard process exited before it was ready.
-    #[error("the guard was started and ended at once with {0}: see the log")]
+    #[error("the guard exited immediately after starting ({0}); check the log")]
     Ended(ExitStatus),
     /// A newer version wrote the spec.
-    #[error("{} has format {format}, and this version reads formats up to {FORMAT}", path.display())]
+    #[error("{} uses format {format}, but this version supports only formats up to {FORMAT}", path.display())]
     Newer {
         /// The spec file.
         path: PathBuf,
@@ -85,7 +85,7 @@ pub enum OrdersError {
         format: u32,
     },
     /// The file is not a valid spec in any format.
-    #[error("{} is damaged", path.display())]
+    #[error("{} is corrupt", path.display())]
     Damaged {
         /// The spec file.
         path: PathBuf,

@@ -56,7 +56,7 @@ impl Processes for ControlGroups {
             if is_in(&groups, container)
                 && let Err(error) = kill(id, opened)
             {
-                crate::journal::log(&format!("process {pid} of container {container} cannot be killed: {error}"));
+                crate::journal::log(&format!("cannot kill process {pid} of container {container}: {error}"));
             }
         }
         found.len()

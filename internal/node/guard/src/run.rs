@@ -52,7 +52,7 @@ pub enum RunError {
     #[error(transparent)]
     GuardOrders(#[from] OrdersError),
     /// The timer or the inotify watch that the guard waits on failed.
-    #[error("the guard cannot wait")]
+    #[error("the guard cannot wait for events")]
     Wait(#[source] rustix::io::Errno),
 }
 
@@ -160,7 +160,7 @@ impl<'a> Guard<'a> {
             let ids: Vec<&str> = due.kill.iter().map(|held| held.id.as_str()).collect();
             let killed = if ids.is_empty() { 0 } else { processes.kill(&ids) };
             if killed > 0 {
-                log(&format!("the lease has ended: {killed} processes of exclusive containers were killed"));
+                log(&format!("lease expired: killed {killed} processes of exclusive containers"));
             }
             // The daemon clears the spec when its containers have exited. If the daemon is gone, the guard decides on
             // its own.
@@ -191,7 +191,7 @@ impl<'a> Guard<'a> {
             (Ok(orders), _) => Ok(self.known.insert(orders.unwrap_or_default()).clone()),
             (Err(error @ OrdersError::Newer { .. }), _) | (Err(error), None) => Err(error.into()),
             (Err(error), Some(known)) => {
-                log(&format!("{error}: the previous orders stay in force"));
+                log(&format!("{error}; keeping the previous lease and container list"));
                 Ok(known.clone())
             }
         }
@@ -207,14 +207,14 @@ impl<'a> Guard<'a> {
         let socket = orders.engine_socket.clone();
         let id = held.id.clone();
         let grace = held.grace.min(left);
-        log(&format!("the lease has ended: container {id} is stopped within {} s", left.as_secs_f32()));
+        log(&format!("lease expired: stopping container {id} within {} s", left.as_secs_f32()));
         let spawned = std::thread::Builder::new().name("stop".to_owned()).spawn(move || {
             if let Err(error) = engine::stop(&socket, &id, grace) {
-                log(&format!("container {id} was not stopped by the engine: {error}"));
+                log(&format!("Docker failed to stop container {id}: {error}"));
             }
         });
         if let Err(error) = spawned {
-            log(&format!("no thread to stop container {} on: {error}", held.id));
+            log(&format!("cannot spawn a thread to stop container {}: {error}", held.id));
         }
     }
 

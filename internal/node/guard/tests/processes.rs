@@ -219,10 +219,10 @@ fn end_lease_of_container(name: &str, socket: &str) {
 
 #[test]
 fn a_container_that_does_not_want_to_stop_is_ended_with_its_engine() {
-    end_lease_of_container("a_container_that_does_not_want_to_stop_is_ended_with_its_engine", ENGINE);
+    end_lease_of_container("a_container_that_ignores_its_stop_signal_is_killed", ENGINE);
 }
 
 #[test]
 fn a_container_is_ended_while_its_engine_does_not_answer() {
-    end_lease_of_container("a_container_is_ended_while_its_engine_does_not_answer", "/nonexistent/engine.sock");
+    end_lease_of_container("a_container_is_killed_while_docker_is_unreachable", "/nonexistent/engine.sock");
 }

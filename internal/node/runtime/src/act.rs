@@ -127,7 +127,7 @@ impl StepRunner {
             self.carry_out(&job, &mut touched).await
         };
         let mut result = tokio::time::timeout(limit, work).await.unwrap_or_else(|_| {
-            Err(docker_problem(format!("the step did not end within {} s; it is tried again", limit.as_secs())))
+            Err(docker_problem(format!("the container operation timed out after {} s; retrying", limit.as_secs())))
         });
         drop(turn);
         if let (Ok(()), Step::Start { container, .. }) = (&result, &job.step) {
@@ -141,7 +141,7 @@ impl StepRunner {
                     result = Err(StepError::EngineAway(error.to_string()));
                 }
                 // The next event or the next full listing inspects it again.
-                Err(error) => tracing::debug!(%container, %error, "the container cannot be inspected"),
+                Err(error) => tracing::debug!(%container, %error, "cannot inspect the container"),
             }
         }
         if matches!(result, Err(StepError::Problem(_))) {
@@ -167,7 +167,7 @@ impl StepRunner {
         let provided =
             tokio::time::timeout(FILES_LIMIT, self.files.provide(&target.desired, &target.spec, moment)).await;
         Ok(provided.map_err(|_| {
-            docker_problem("its files were not in place within an hour; it is tried again".to_owned())
+            docker_problem("preparing the replica's files timed out after 1 hour; retrying".to_owned())
         })??)
     }
 
@@ -191,7 +191,7 @@ impl StepRunner {
         self.drain_traffic(job, container).await;
         if let Err(error) = hooks::run(&*self.engine, container, "pre_stop", &job.pre_stop, HOOKS_LIMIT).await {
             let error = UserError::from(error);
-            tracing::warn!(replica = %job.id, %error, "the container is stopped all the same");
+            tracing::warn!(replica = %job.id, %error, "pre_stop hook failed; stopping the container anyway");
         }
     }
 
@@ -211,7 +211,7 @@ impl StepRunner {
                 // A node without a leader must still start its containers. It reports their data once there is a
                 // leader.
                 if let Err(error) = self.report_holding(job, true).await {
-                    tracing::debug!(replica = %job.id, %error, "its anonymous volumes are not recorded yet");
+                    tracing::debug!(replica = %job.id, %error, "cannot record the replica's anonymous volumes yet");
                 }
                 self.confirm_right(job).await.map_err(|denied| denied_step(job, &denied))?;
                 self.engine.start(container).await.map_err(|error| step_error(job, &error))?;
@@ -270,7 +270,7 @@ impl StepRunner {
         }
         let drained = self.traffic.withdraw(container.to_owned(), self.withdraw_limit);
         if tokio::time::timeout(self.withdraw_limit, drained).await.is_err() {
-            tracing::warn!(replica = %job.id, "requests were still in flight at the stop");
+            tracing::warn!(replica = %job.id, "draining timed out; stopping the container with requests still in flight");
         }
     }
 }

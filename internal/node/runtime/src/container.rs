@@ -84,13 +84,13 @@ pub struct CreateRequest {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CreateError {
     /// A service whose namespace or volumes are shared has no container on this node yet.
-    #[error("service \"{service}\", which it shares a namespace or volumes with, has no container on this node yet")]
+    #[error("waiting for a container of service \"{service}\" on this node, to share its namespace or volumes")]
     SiblingMissing {
         /// The service.
         service: ServiceName,
     },
     /// Docker does not support a value in the spec.
-    #[error("{field} {value:?} is not one the container engine knows")]
+    #[error("{field} value {value:?} is not supported by Docker")]
     UnknownWord {
         /// The key in the spec.
         field: &'static str,
@@ -98,7 +98,7 @@ pub enum CreateError {
         value: String,
     },
     /// Docker is too old for a field that cannot be omitted, because the container would see different data.
-    #[error("{field} needs engine API {needed}, and this engine has {found}")]
+    #[error("{field} requires Docker API {needed}, but this node has API {found}; upgrade Docker")]
     EngineTooOld {
         /// The key in the spec.
         field: &'static str,

@@ -31,7 +31,7 @@ pub fn read_log(
 ) -> BoxStream<'static, Result<LogLine, EngineError>> {
     let opened = async move {
         if !is_of_cluster(&*engine, &*store, &container).await? {
-            let message = format!("this node has no container {container} of this cluster");
+            let message = format!("container {container} of this cluster does not exist on this node");
             return Err(EngineError::NotFound { message });
         }
         Ok(lines(engine.logs(&container, options)))

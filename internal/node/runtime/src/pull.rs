@@ -31,13 +31,16 @@ const FAILURE_REUSED: Duration = Duration::from_millis(500);
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum PullError {
     /// The policy forbids pulling, and there is no local image.
-    #[error("image {image:?} is not on this node and pull_policy is never; load it here or change the policy")]
+    #[error(
+        "image {image:?} is not on this node, and pull_policy is never; load the image on the node or change \
+         pull_policy"
+    )]
     Absent {
         /// The image reference.
         image: String,
     },
     /// The registry or Docker rejected the pull.
-    #[error("image {image:?} cannot be pulled: {source}{}", advice(.image, .source))]
+    #[error("cannot pull image {image:?}: {source}{}", advice(.image, .source))]
     Failed {
         /// The image reference.
         image: String,
@@ -45,7 +48,7 @@ pub(crate) enum PullError {
         source: EngineError,
     },
     /// The image store could not fetch the image.
-    #[error("image {image:?} cannot be pulled: {reason}")]
+    #[error("cannot pull image {image:?}: {reason}")]
     NotStored {
         /// The image reference.
         image: String,
@@ -65,7 +68,7 @@ impl From<PullError> for UserError {
 fn advice(image: &str, error: &EngineError) -> String {
     match RegistryCredential::registry_of(image) {
         Some(registry) if error.is_login_refused() => {
-            format!("; if the image is private, store a login with `jaco registry login {registry}`")
+            format!("; if the image is private, store credentials with `jaco registry login {registry}`")
         }
         Some(_) | None => String::new(),
     }

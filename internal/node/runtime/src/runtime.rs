@@ -133,10 +133,10 @@ impl Options {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RuntimeError {
     /// One of its tasks panicked.
-    #[error("a task of the container runtime failed: {0}")]
+    #[error("a container runtime task failed: {0}")]
     TaskFailed(String),
     /// The state store stopped before the runtime was asked to stop.
-    #[error("the store stopped")]
+    #[error("the cluster state store stopped")]
     StoreStopped,
 }
 

@@ -31,6 +31,6 @@ pub struct NothingSealed;
 
 impl SpecOpener for NothingSealed {
     fn open(&self, deployment: &DeploymentName, revision: u64) -> Result<Arc<DeploymentSpec>, String> {
-        Err(format!("revision {revision} of {deployment} is sealed, and nothing here opens it"))
+        Err(format!("revision {revision} of deployment {deployment} is encrypted, and this runtime cannot decrypt it"))
     }
 }

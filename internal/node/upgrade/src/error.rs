@@ -16,13 +16,14 @@ pub(crate) enum UpgradeError {
     Installation(#[from] InstallationError),
     #[error("{0}; nothing was changed")]
     Verification(#[from] VerificationError),
-    #[error("{url} cannot be downloaded: {reason}; nothing was changed")]
+    #[error("cannot download {url}: {reason}; nothing was changed")]
     Download { url: String, reason: DownloadError },
     #[error("{0}; nothing was changed")]
     Version(#[from] VersionError),
     /// `rollback` holds the version that is running again.
     #[error(
-        "{version} does not work: {reason}. {}; `journalctl -u jaco` on that node shows more",
+        "version {version} failed the post-upgrade health check: {reason}. {}; run `journalctl -u jaco` on that \
+         node for details",
         after_way_back(.way_back)
     )]
     Probation { version: String, reason: Box<ProbationError>, way_back: Box<Result<String, WayBackError>> },
@@ -33,31 +34,31 @@ pub(crate) enum UpgradeError {
 
 fn after_way_back(way_back: &Result<String, WayBackError>) -> String {
     match way_back {
-        Ok(version) => format!("{version} runs again"),
-        Err(error) => format!("Going back failed too: {error}"),
+        Ok(version) => format!("Rolled back to {version}"),
+        Err(error) => format!("The rollback also failed: {error}"),
     }
 }
 
 /// Why the installed files cannot be used or replaced.
 #[derive(Debug, Error)]
 pub(crate) enum InstallationError {
-    #[error("jacod is not installed there; --prefix names the directory of the programs")]
+    #[error("jacod is not installed in that directory; pass --prefix with the directory that contains the binaries")]
     NotInstalled,
-    #[error("an upgrade needs root; run it with sudo")]
+    #[error("upgrading requires root; run the command with sudo")]
     NotRoot,
-    #[error("another program is upgrading this node")]
+    #[error("another process is already upgrading this node")]
     Locked,
     #[error(
-        "these programs belong to a package; upgrade it with the release's install.sh or with \
-         `jaco cluster upgrade`, or pass --force to replace its files"
+        "the installed binaries belong to a package; upgrade it with the release's install.sh or with `jaco cluster \
+         upgrade`, or pass --force to overwrite its files"
     )]
     Packaged { package_manager: &'static str },
-    #[error("{} does not run: {cause}", .program.display())]
+    #[error("cannot run {}: {cause}", .program.display())]
     DoesNotRun { program: PathBuf, cause: io::Error },
     /// A file could not be read or written before any file was replaced.
     #[error("{0}; nothing was changed")]
     Preparation(io::Error),
-    #[error("{version} does not run on this node, or refuses its configuration: {cause}; nothing was changed")]
+    #[error("version {version} cannot run on this node or rejects its configuration: {cause}; nothing was changed")]
     Unfit { version: String, cause: io::Error },
     /// A rename failed, possibly after others succeeded.
     #[error("{cause}; {}", after_files_way_back(.way_back))]
@@ -68,7 +69,7 @@ pub(crate) enum InstallationError {
 
 fn after_files_way_back(way_back: &io::Result<()>) -> String {
     match way_back {
-        Ok(()) => "the previous files are back".to_owned(),
+        Ok(()) => "the previous files were restored".to_owned(),
         Err(error) => error.to_string(),
     }
 }
@@ -76,23 +77,23 @@ fn after_files_way_back(way_back: &io::Result<()>) -> String {
 /// Why a release is not trusted.
 #[derive(Debug, Error)]
 pub(crate) enum VerificationError {
-    #[error("this build has no release key; put the public key at {}", .file.display())]
+    #[error("this build has no release key; save the release public key as {}", .file.display())]
     NoKey { file: PathBuf },
     #[error("{}: {cause}", .file.display())]
     UnreadableKey { file: PathBuf, cause: io::Error },
-    #[error("{} is no minisign key ({cause})", .file.display())]
+    #[error("{} is not a valid minisign public key ({cause})", .file.display())]
     InvalidKey { file: PathBuf, cause: minisign_verify::Error },
-    #[error("the built-in key: {0}")]
+    #[error("invalid built-in release key: {0}")]
     InvalidBuiltInKey(minisign_verify::Error),
     #[error("{folder}/SHA256SUMS is not signed with the release key ({cause})")]
     WrongSignature { folder: String, cause: minisign_verify::Error },
-    #[error("the signature is not that of a release of JACO")]
+    #[error("the signature does not belong to a JACO release")]
     NoRelease,
-    #[error("this node needs {needed}, and not {named}")]
+    #[error("this node requires {needed}, not {named}")]
     OtherTarball { needed: String, named: String },
-    #[error("the release has no {name}")]
+    #[error("the release does not include {name}")]
     NotListed { name: String },
-    #[error("{name} does not have the signed digest")]
+    #[error("{name} does not match its signed digest")]
     WrongDigest { name: String },
 }
 
@@ -100,10 +101,10 @@ pub(crate) enum VerificationError {
 #[derive(Debug, Error)]
 pub enum DownloadError {
     /// `curl` cannot be started.
-    #[error("curl: {0}")]
+    #[error("cannot run curl: {0}")]
     NoCurl(io::Error),
     /// `curl` was started without a pipe.
-    #[error("curl has no output")]
+    #[error("cannot capture the output of curl")]
     NoOutput,
     /// The output of `curl` cannot be read.
     #[error(transparent)]
@@ -112,23 +113,29 @@ pub enum DownloadError {
     #[error("{0}")]
     Transfer(String),
     /// The file exceeds this number of bytes.
-    #[error("it is larger than {}", size_text(*.0))]
+    #[error("the file is larger than {}", size_text(*.0))]
     TooLarge(u64),
     /// The deadline has passed.
-    #[error("it takes too long")]
+    #[error("the download timed out")]
     TooSlow,
 }
 
 /// Why the node may not switch from its version to a release.
 #[derive(Debug, PartialEq, Eq, Error)]
 pub(crate) enum VersionError {
-    #[error("{to} supports feature level {supported}, and cannot read this cluster's state of level {stored}")]
+    #[error(
+        "version {to} supports only feature level {supported} and cannot read this cluster's state, which is at \
+         level {stored}"
+    )]
     BelowFeatureLevel { to: String, supported: u32, stored: u32 },
-    #[error("{to} is older than {from}; pass --allow-downgrade if that is meant")]
+    #[error("version {to} is older than {from}; pass --allow-downgrade to downgrade")]
     Downgrade { from: String, to: String },
-    #[error("only a running node of a cluster can tell whether {to} reads its state; start jacod first")]
+    #[error(
+        "cannot check whether version {to} can read the cluster state unless the node is running in a cluster; \
+         start jacod first"
+    )]
     UnknownFeatureLevel { to: String },
-    #[error("{from} and {to} do not work together; bring all nodes to {major}.{next_minor} first")]
+    #[error("versions {from} and {to} are incompatible; move all nodes to {major}.{next_minor} first")]
     SkipsMinorVersion { from: String, to: String, major: u64, next_minor: u64 },
 }
 
@@ -140,15 +147,15 @@ pub(crate) enum ProbationError {
     Program(InstallationError),
     #[error(transparent)]
     Ended(Ended),
-    #[error("{unit} runs another jacod, {version}")]
+    #[error("{unit} is running a different jacod, version {version}")]
     OtherDaemon { unit: &'static str, version: String },
-    #[error("after {} s {shortfall}", .limit.as_secs())]
+    #[error("timed out after {} s: {shortfall}", .limit.as_secs())]
     TimedOut { limit: Duration, shortfall: Shortfall },
 }
 
 /// The daemon exited or failed to start.
 #[derive(Debug, Error)]
-#[error("{}", .reason.as_deref().unwrap_or("its process has ended"))]
+#[error("{}", .reason.as_deref().unwrap_or("the daemon exited"))]
 pub(crate) struct Ended {
     /// The reason that the daemon reported to systemd.
     pub(crate) reason: Option<String>,
@@ -157,9 +164,9 @@ pub(crate) struct Ended {
 /// The latest failure of a daemon that is running but unhealthy.
 #[derive(Debug, Error)]
 pub(crate) enum Shortfall {
-    #[error("it does not answer")]
+    #[error("the daemon is not responding")]
     Silent,
-    #[error("its node is not ready")]
+    #[error("the node is not ready")]
     NotReady,
     #[error("{}", .0.message)]
     FailedCall(UserError),
@@ -180,19 +187,22 @@ pub(crate) enum WayBackError {
 #[derive(Debug, Error)]
 pub enum ClusterError {
     /// The responding node is not a cluster member.
-    #[error("this node belongs to no cluster; `jaco self-upgrade` upgrades a single node")]
+    #[error("this node does not belong to a cluster; use `jaco self-upgrade` to upgrade a single node")]
     NoCluster,
     /// A node is unavailable, so restarting another could break the quorum.
-    #[error("{hostname} is not ready, so no further node is upgraded; repair or remove it, and run this again")]
+    #[error(
+        "node {hostname} is not ready, so no more nodes are upgraded; repair or remove it, then run the command \
+         again"
+    )]
     NotReady {
         /// The unavailable node.
         hostname: String,
     },
     /// The cluster's upgrade record belongs to a different upgrade.
-    #[error("another upgrade has begun; see `jaco node list`")]
+    #[error("another upgrade has started; see `jaco node list`")]
     Superseded,
     /// The node did not report a result before the deadline.
-    #[error("its upgrade has not ended yet, and goes on; run this again later")]
+    #[error("the upgrade is still in progress; run the command again later")]
     TimedOut,
     /// A call failed, or the node reported this error as the result of its upgrade.
     #[error(transparent)]
@@ -253,8 +263,11 @@ impl From<ClusterError> for UserError {
             ClusterError::Reported(error) => error,
             ClusterError::AtNode { hostname, is_first, cause } => {
                 let cause = UserError::from(*cause);
-                let others =
-                    if is_first { "No other node was touched" } else { "The nodes before it keep the release" };
+                let others = if is_first {
+                    "No other node was changed"
+                } else {
+                    "The nodes that were already upgraded keep the new release"
+                };
                 let message = format!("{hostname}: {}. {others}", cause.message);
                 UserError { message, ..cause }.with("hostname", hostname)
             }

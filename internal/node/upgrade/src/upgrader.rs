@@ -99,7 +99,7 @@ pub async fn restart_after_package(
     let mut upgrader = Upgrader::open(layout, machine).await?;
     upgrader.find_package_versions().await;
     if let Err(error) = upgrader.wait_for_turn(turn_limit).await {
-        machine.warn(&format!("jacod is restarted without its turn: {}", error.message));
+        machine.warn(&format!("restarting jacod without the upgrade lock: {}", error.message));
     }
     let ended = upgrader.restart().await;
     upgrader.finish(ended).await
@@ -260,7 +260,7 @@ impl<'a, M: Machine> Upgrader<'a, M> {
         self.installation.replace(tarball, version, installed, self.machine).await?;
         self.restart().await?;
         if let Err(error) = self.installation.replace_documents(tarball) {
-            self.machine.warn(&format!("the man pages and completions are still the old ones: {error}"));
+            self.machine.warn(&format!("cannot update the man pages and shell completions: {error}"));
         }
         Ok(())
     }
@@ -274,7 +274,7 @@ impl<'a, M: Machine> Upgrader<'a, M> {
             return Ok(());
         }
         let Err(reason) = self.put_on_probation().await else { return Ok(()) };
-        self.machine.note("The new daemon does not work; going back");
+        self.machine.note("The new daemon failed the post-upgrade health check; rolling back");
         let way_back = self.go_back().await;
         self.outcome.rolled_back = way_back.is_ok();
         let version = self.outcome.to.clone();
@@ -283,7 +283,7 @@ impl<'a, M: Machine> Upgrader<'a, M> {
 
     async fn put_on_probation(&mut self) -> Result<(), ProbationError> {
         let version = self.installation.version(self.machine).await.map_err(ProbationError::Program)?;
-        self.machine.note(&format!("Restarting jacod as {version}; containers keep running"));
+        self.machine.note(&format!("Restarting jacod with version {version}; containers keep running"));
         self.outcome.to = version;
         self.outcome.restarted = true;
         let was_ready = self.before.status().is_some_and(|daemon| daemon.is_ready);
@@ -338,7 +338,7 @@ impl<'a, M: Machine> Upgrader<'a, M> {
                 return Err(error);
             }
             if !has_waited {
-                self.machine.note("Waiting for the upgrade of another node");
+                self.machine.note("Waiting for another node to finish upgrading");
                 has_waited = true;
             }
             tokio::time::sleep(TURN_PAUSE).await;
@@ -352,7 +352,10 @@ impl<'a, M: Machine> Upgrader<'a, M> {
         if let Some(id) = self.turn {
             let report = self.outcome.report(failure.as_ref());
             if let Err(error) = self.machine.end_turn(id, report, CALL_LIMIT).await {
-                self.machine.warn(&format!("other nodes get their turn only in 10 minutes: {}", error.message));
+                self.machine.warn(&format!(
+                    "cannot release the upgrade lock, so other nodes must wait up to 10 minutes for it: {}",
+                    error.message
+                ));
             }
         }
         match failure {
@@ -380,5 +383,5 @@ impl Outcome {
 }
 
 fn warn_of_missing_turn(machine: &impl Machine, cause: &UserError) {
-    machine.warn(&format!("going on without the cluster's turn: {}", cause.message));
+    machine.warn(&format!("continuing without the upgrade lock: {}", cause.message));
 }

@@ -46,7 +46,8 @@ impl Courier for NetworkCourier {
         Box::pin(async move {
             let url = target.url().map_err(Undelivered::Refused)?;
             // A TLS error contains the hostname, which is secret for some services.
-            let unanswered = |reason: String| Undelivered::Later(reason.replace(server_name(&url), "its host"), None);
+            let unanswered =
+                |reason: String| Undelivered::Later(reason.replace(server_name(&url), "the target host"), None);
             if target.service == Service::Mail {
                 return mail::send(&target, &url, &message).await.map_err(unanswered)?;
             }

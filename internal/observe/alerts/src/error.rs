@@ -5,35 +5,38 @@ use jaco_types::{AlertSilence, ErrorCode, UserError};
 /// Why an alert command was rejected. No message includes a target's URL.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum AlertError {
-    #[error("a node runs a version without alerts: upgrade every node first")]
+    #[error("a node runs a version that does not support alerts; upgrade all nodes first")]
     OlderNode,
-    #[error("alerts have no target yet; `jaco alert add` makes one")]
+    #[error("no alert targets are configured; add one with `jaco alert add`")]
     NoTargets,
-    #[error("no target of alerts is named {:?}; `jaco alert list` shows them", shortened(.0))]
+    #[error("alert target {:?} not found; `jaco alert list` shows the targets", shortened(.0))]
     NoSuchTarget(String),
-    #[error("the name of a target has lower-case letters, digits, - and _, as that of a deployment")]
+    #[error(
+        "invalid alert target name: like a deployment name, it must start with a letter or digit, contain only \
+         letters, digits, `_`, `.` or `-`, and have at most 63 characters"
+    )]
     InvalidName,
-    #[error("there is a target {0} already; give this one a --name, or run `jaco alert remove {0}` first")]
+    #[error("alert target {0} already exists; choose another name with --name, or run `jaco alert remove {0}` first")]
     NameTaken(String),
-    #[error("the kind of a target is webhook, slack, discord, ntfy, telegram, mail or heartbeat")]
+    #[error("the alert target kind must be webhook, slack, discord, ntfy, telegram, mail or heartbeat")]
     UnknownService,
     /// The URL or a flag is invalid for the target's service.
     #[error("{0}")]
     InvalidSettings(String),
-    #[error("the target cannot be sealed")]
+    #[error("cannot encrypt the alert target's settings")]
     Unsealed { reason: String },
-    #[error("a cluster has at most {limit} targets of alerts; `jaco alert list` shows them")]
+    #[error("a cluster can have at most {limit} alert targets; `jaco alert list` shows them")]
     TooManyTargets { limit: usize },
-    #[error("a cluster has at most {limit} silences; `jaco alert list` shows them")]
+    #[error("a cluster can have at most {limit} silences; `jaco alert list` shows them")]
     TooManySilences { limit: usize },
-    #[error("a silence lasts at most 30 days")]
+    #[error("a silence can last at most 30 days")]
     SilenceTooLong,
     #[error(
-        "{:?} is no node, deployment, service, route or kind of problem, and no open alert has it as its subject",
+        "{:?} is not a node, deployment, service, route, problem kind, or the subject of a firing alert",
         shortened(.0)
     )]
     UnknownSubject(String),
-    #[error("there is no silence of {}; give its subject as `jaco alert list` shows it", covered_by(.0))]
+    #[error("there is no silence for {}; specify the subject as shown by `jaco alert list`", covered_by(.0))]
     NoSuchSilence(String),
 }
 

@@ -68,7 +68,7 @@ impl Notice {
     fn lines(&self) -> Vec<String> {
         let mut lines = vec![self.headline()];
         if self.stage != Stage::Resolved {
-            lines.extend(self.alert.effects.values().map(|effect| format!("  so {effect}")));
+            lines.extend(self.alert.effects.values().map(|effect| format!("  symptom: {effect}")));
             lines.extend((self.alert.more_effects > 0).then(|| format!("  and {} more", self.alert.more_effects)));
             lines.push(format!("  to do: {}", self.alert.advice));
         }
@@ -96,11 +96,11 @@ impl Message {
 
     /// Returns a short, one-line title.
     pub(crate) fn title(&self) -> String {
-        let Some(first) = self.notices.first() else { return format!("{} Test of alerts", self.origin()) };
+        let Some(first) = self.notices.first() else { return format!("{} Test alert", self.origin()) };
         let stage = match first.stage {
             Stage::Open => "",
             Stage::Escalated => "Now critical: ",
-            Stage::Repeated => "Still: ",
+            Stage::Repeated => "Still firing: ",
             Stage::Resolved => "Resolved: ",
         };
         let mut what = String::from_iter(first.alert.what.chars().take(MAX_TITLE_CHARACTERS));
@@ -116,7 +116,7 @@ impl Message {
     /// headlines, and then to as many as fit.
     pub(crate) fn text(&self, limit: usize, length: impl Fn(&str) -> usize) -> String {
         if self.notices.is_empty() {
-            return format!("This is a test from {}. Alerts of this cluster will arrive here.", self.sender);
+            return format!("This is a test alert from {}. Alerts for this cluster will be sent here.", self.sender);
         }
         let whole = Vec::from_iter(self.notices.iter().map(|notice| notice.lines().join("\n"))).join("\n\n");
         if length(&whole) <= limit {
@@ -132,7 +132,7 @@ impl Message {
             left_out -= 1;
         }
         let more = if left_out > 0 { format!("And {left_out} more. ") } else { String::new() };
-        format!("{text}{more}`jaco status` has the details.")
+        format!("{text}{more}Run `jaco status` for details.")
     }
 
     /// Returns the webhook body. Its keys are a stable interface.

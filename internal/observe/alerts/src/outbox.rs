@@ -132,11 +132,7 @@ impl Outbox {
         self.is_changed |= failure != before;
         if let Some(failure) = failure {
             if before.as_ref() != Some(&failure) {
-                tracing::warn!(
-                    id = parcel.target,
-                    reason = failure.reason,
-                    "a target of alerts has not taken its message"
-                );
+                tracing::warn!(id = parcel.target, reason = failure.reason, "alert delivery failed");
             }
             self.failures.insert(parcel.target.clone(), failure);
         }

@@ -134,7 +134,7 @@ impl Alerts {
         match commit(&*self.0.store, transaction).await {
             Ok(_) => (desk.tracker.is_changed, desk.outbox.is_changed) = (false, false),
             // The next check retries. The cause, such as a full disk, is reported as a problem of its own.
-            Err(error) => tracing::debug!(%error, "the state of the alerts could not be stored"),
+            Err(error) => tracing::debug!(%error, "cannot store the alert state"),
         }
     }
 
@@ -201,7 +201,7 @@ impl Alerts {
             serde_json::from_str::<Target>(text.reveal()).ok()
         };
         let Some(opened) = opened() else {
-            let reason = format!("{} cannot read its settings", self.0.hostname);
+            let reason = format!("{} cannot decrypt the target's settings", self.0.hostname);
             return Box::pin(std::future::ready(Err(Undelivered::Later(reason, None))));
         };
         let sender = self.0.hostname.to_string();
@@ -226,7 +226,7 @@ impl Alerts {
         let plan = |view: &View| Ok::<_, UserError>(note_tests(view, identity, &results));
         // The operator must receive the results even if the store rejects the write.
         if let Err(error) = update(&*self.0.store, Retry::default(), plan).await {
-            tracing::warn!(%error, "the result of a test of alerts could not be stored");
+            tracing::warn!(%error, "cannot store the alert test result");
         }
         let failures =
             results.into_iter().map(|(target, reason)| (target.name.clone(), reason.unwrap_or_default())).collect();

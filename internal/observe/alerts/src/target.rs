@@ -65,10 +65,10 @@ impl MailTls {
             ("smtp", None) => Ok(MailTls::StartTls),
             ("smtp", Some("tls=off")) if login(url).is_none() => Ok(MailTls::Off),
             ("smtp", Some("tls=off")) => {
-                Err("a password is never sent without TLS; leave out one of the two".to_owned())
+                Err("passwords are never sent without TLS; remove either the credentials or ?tls=off".to_owned())
             }
             _ => {
-                Err("the URL may end only with ?tls=off, and only after smtp://; in a password write ? as %3F"
+                Err("the only supported query is ?tls=off, and only with smtp://; in a password, write ? as %3F"
                     .to_owned())
             }
         }
@@ -102,15 +102,15 @@ impl Target {
             ("--to", !self.to.is_empty(), Service::Mail, "mail"),
         ] {
             if is_given && self.service != owner {
-                return Err(format!("{flag} is only for {name}"));
+                return Err(format!("{flag} is valid only for {name} targets"));
             }
             if !is_given && self.service == owner {
-                return Err(format!("{name} needs {flag}"));
+                return Err(format!("a {name} target requires {flag}"));
             }
         }
         let has_certificate = self.roots.contains("-----BEGIN CERTIFICATE-----");
         if !self.roots.is_empty() && (!has_certificate || self.roots.len() > MAX_ROOTS_BYTES) {
-            return Err("--roots needs a file of certificates in PEM, of at most 32 KiB".to_owned());
+            return Err("--roots must be a file of PEM certificates, at most 32 KiB in size".to_owned());
         }
         Ok(())
     }
@@ -122,7 +122,7 @@ impl Target {
             Service::Ntfy => ntfy_topic(&url).map(drop),
             Service::Telegram => check_telegram(&url, &self.chat),
             Service::Mail if !["", "/"].contains(&url.path()) => {
-                Err("the URL of a mail server has no path; in a password write / as %2F".to_owned())
+                Err("a mail server URL must not have a path; in a password, write / as %2F".to_owned())
             }
             Service::Mail => MailTls::of(&url).and_then(|_| self.mailboxes()).map(drop),
         }
@@ -131,12 +131,12 @@ impl Target {
     /// Returns the sender and the recipients.
     pub(crate) fn mailboxes(&self) -> Result<(Mailbox, Vec<Mailbox>), String> {
         if self.to.len() > MAX_RECIPIENTS {
-            return Err(format!("a mail has at most {MAX_RECIPIENTS} recipients"));
+            return Err(format!("a mail target can have at most {MAX_RECIPIENTS} recipients"));
         }
         let read = |flag: &str, text: &str| {
             let is_one_line = text.len() <= MAX_ADDRESS_BYTES && !text.contains(char::is_control);
             let mailbox = if is_one_line { text.parse().ok() } else { None };
-            mailbox.ok_or_else(|| format!("{flag} {text:.80?} is no address such as ops@example.com"))
+            mailbox.ok_or_else(|| format!("{flag} {text:.80?} is not a valid email address, such as ops@example.com"))
         };
         Ok((read("--from", &self.from)?, self.to.iter().map(|to| read("--to", to)).collect::<Result<_, _>>()?))
     }
@@ -149,18 +149,19 @@ fn is_word(text: &str) -> bool {
 /// Returns the topic, which is the last path segment.
 pub(crate) fn ntfy_topic(url: &Url) -> Result<&str, String> {
     let topic = url.path().trim_end_matches('/').rsplit('/').next().filter(|topic| is_word(topic));
-    topic.ok_or_else(|| "the URL must end with the topic, as https://ntfy.sh/my-topic does".to_owned())
+    topic.ok_or_else(|| "the URL must end with the topic, as in https://ntfy.sh/my-topic".to_owned())
 }
 
 fn check_telegram(url: &Url, chat: &str) -> Result<(), String> {
     let token = url.path().rsplit_once("/bot").and_then(|(_, token)| token.split_once(':'));
     if !token.is_some_and(|(bot, key)| bot.parse::<u64>().is_ok() && is_word(key)) {
         return Err(
-            "telegram needs the token of a bot, such as 123456:ABC-DEF, or a URL that ends with /bot<token>".to_owned()
+            "a telegram target requires a bot token, such as 123456:ABC-DEF, or a URL that ends with /bot<token>"
+                .to_owned(),
         );
     }
     if chat.parse::<i64>().is_err() && !chat.strip_prefix('@').is_some_and(is_word) {
-        return Err("--chat is a number such as -1001234567890, or the @name of a channel".to_owned());
+        return Err("--chat must be a chat ID such as -1001234567890, or the @name of a channel".to_owned());
     }
     Ok(())
 }

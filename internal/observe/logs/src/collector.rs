@@ -171,7 +171,7 @@ impl Logs {
             }
         };
         if timeout(LAST_LINES_LIMIT, reading_ends).await.is_err() {
-            tracing::warn!(container, "the container is removed while its log is still being read");
+            tracing::warn!(container, "removing the container while its log is still being read");
         }
     }
 
@@ -181,7 +181,7 @@ impl Logs {
         let deadline = Instant::now() + CATCH_UP_LIMIT;
         let mut known = self.0.collector.0.subscribe();
         if timeout_at(deadline, known.wait_for(Option::is_some)).await.is_err() {
-            return vec!["the newest lines may be missing, as the engine does not answer".to_owned()];
+            return vec!["the newest lines may be missing because Docker is not responding".to_owned()];
         }
         let mut waits = Vec::new();
         for followed in self.0.collector.all().into_values() {
@@ -235,7 +235,7 @@ impl Logs {
         container: LoggedContainer,
         deadline: Instant,
     ) -> Option<String> {
-        let unreadable = |reason: &str| Some(format!("the logs of {} cannot be read: {reason}", container.replica));
+        let unreadable = |reason: &str| Some(format!("cannot read the logs of {}: {reason}", container.replica));
         if !container.has_log {
             return unreadable("its logging driver is `none`");
         }

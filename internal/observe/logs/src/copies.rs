@@ -62,7 +62,7 @@ impl Logs {
                     sleep(LINGER).await;
                 }
                 Err(error) => {
-                    tracing::debug!(receiver = %receiver.hostname, %error, "the copy of the logs was not taken");
+                    tracing::debug!(receiver = %receiver.hostname, %error, "cannot copy logs to another node");
                     let have_all_failed = failed_at.insert(receiver.id, Instant::now()).is_some();
                     if have_all_failed {
                         sleep(PAUSE).await;

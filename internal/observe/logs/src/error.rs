@@ -7,34 +7,31 @@ use tokio::task::JoinError;
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum LogError {
-    #[error("a search takes a text of {bytes} bytes and {fields} fields at most")]
+    #[error("a search is limited to {bytes} bytes of text and {fields} fields")]
     SearchTooLarge { bytes: usize, fields: usize },
-    #[error("the regular expression cannot be used: {0}")]
+    #[error("invalid regular expression: {0}")]
     InvalidExpression(String),
-    #[error(
-        "the regular expression cannot be used: it is too large; \
-         use smaller counts, and [0-9a-z] in the place of \\w"
-    )]
+    #[error("the regular expression is too large; use smaller repetition counts, and [0-9a-z] instead of \\w")]
     ExpressionTooLarge,
-    #[error("name either a text to remove, or all lines")]
+    #[error("specify either a text to purge or all lines")]
     UnclearPurge,
-    #[error("the text has more than {limit} lines; purge it in parts")]
+    #[error("the text to purge has more than {limit} lines; purge it in several parts")]
     TooManyTexts { limit: usize },
-    #[error("a text of fewer than {least} bytes would match by chance; give more of the line")]
+    #[error("a text shorter than {least} bytes could match unrelated lines; specify more of the line")]
     TextTooShort { least: usize },
-    #[error("the copy of a log cannot be read")]
+    #[error("cannot decode the log lines copied from another node")]
     UnreadableCopy,
-    #[error("it does not answer")]
+    #[error("the node is not responding")]
     SilentNode,
-    #[error("the engine cannot read its log file")]
+    #[error("Docker cannot read its log file")]
     DamagedEngineLog,
-    #[error("the disk of the data directory has no room for logs; free some")]
+    #[error("not enough disk space for logs in the data directory; free up space")]
     NoRoom,
-    #[error("the folder `logs` of the data directory cannot be used: {0}")]
+    #[error("cannot access `logs` in the data directory: {0}")]
     Io(io::Error),
-    #[error("the reader of a log has failed")]
+    #[error("a log reader failed")]
     ReaderFailed(JoinError),
-    #[error("the search has failed")]
+    #[error("the log search failed")]
     SearchEnded,
 }
 
@@ -63,7 +60,7 @@ impl From<LogError> for UserError {
             LogError::NoRoom => UserError::new(ErrorCode::DiskFull, text),
             LogError::Io(_) => UserError::new(ErrorCode::Internal, text),
             LogError::ReaderFailed(cause) => UserError::internal(text, cause),
-            LogError::SearchEnded => UserError::internal(text, "its task has ended"),
+            LogError::SearchEnded => UserError::internal(text, "the search task exited unexpectedly"),
         }
     }
 }

@@ -128,7 +128,7 @@ impl Logs {
         let now_ms = self.parts().clock.now_ms();
         let before = self.export_failure();
         if before.as_ref().is_none_or(|before| before.reason != reason) {
-            tracing::warn!(%reason, "the logs do not reach the server of log_export");
+            tracing::warn!(%reason, "cannot export logs to the log_export server");
         }
         let since_ms = before.map_or(now_ms, |before| before.since_ms);
         let failure = ExportFailure { reason, since_ms, refused_at_ms: is_refusal.then_some(now_ms) };
@@ -147,7 +147,7 @@ impl Logs {
             let ends = Cursor::from_iter(own_series.map(|(name, series)| (name.to_string(), series.next())));
             let Some(bytes) = if_present(std::fs::read(&path))? else { return Ok(ends) };
             let mut saved: Cursor = serde_json::from_slice(&bytes).unwrap_or_else(|error| {
-                tracing::warn!(%error, "the cursor of log_export is damaged, so all stored lines are sent again");
+                tracing::warn!(%error, "the log_export cursor is corrupt; sending all stored lines again");
                 Cursor::new()
             });
             saved.retain(|series, _| ends.contains_key(series));

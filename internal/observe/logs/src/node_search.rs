@@ -61,7 +61,9 @@ impl Logs {
         }
         if !unstored.is_empty() {
             warnings.push(
-                "its disk is full, so of the lines since then only the last of each container are shown".to_owned(),
+                "the node's disk is full; of the lines printed since then, only the most recent ones of each \
+                 container are shown"
+                    .to_owned(),
             );
         }
         let wanted = Arc::clone(&query);

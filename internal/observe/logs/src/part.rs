@@ -10,7 +10,7 @@ use std::sync::{Arc, OnceLock};
 
 use crate::block::{self, Entry, Header, Span};
 
-const DAMAGED: &str = "a file of the logs is damaged";
+const DAMAGED: &str = "a log file is corrupt";
 
 /// The replicas that have lines in a segment, once a search has read it.
 pub(crate) type KnownReplicas = Arc<OnceLock<BTreeSet<String>>>;
@@ -55,7 +55,7 @@ impl Part {
                     (Arc::new(file), 0..length)
                 }
                 Err(error) if error.kind() == ErrorKind::NotFound => {
-                    return Ok(vec![Piece::Gap(Entry::lost(self.span, "their file was deleted"))]);
+                    return Ok(vec![Piece::Gap(Entry::lost(self.span, "their log file was deleted"))]);
                 }
                 Err(error) => return Err(error),
             },

@@ -35,7 +35,7 @@ impl Logs {
         let series = SeriesName { deployment, service, origin: parts.node };
         let printed = Printed { series: series.clone(), source, lines, gap_since_ns: 0, position: None };
         self.disk().append(printed).await.inspect_err(|error| {
-            let what = if stream == LogStream::Build { "the output of a build" } else { "failed requests" };
+            let what = if stream == LogStream::Build { "build output" } else { "failed requests" };
             let text = format!("{what} could not be stored: {}", error.message);
             let lines = vec![LogLine { time_ns, stream: LogStream::Lost, text }];
             // The gap applies to the whole service, so that a search finds it regardless of the requested source.

@@ -101,7 +101,7 @@ impl Series {
             let earliest_ns = sealed.map_or(0, |span| span.latest_ns);
             let latest_ns = series.journal.span().map_or(earliest_ns, |span| span.earliest_ns);
             let lost = Span { first: sealed_next, next: series.state.sealed_next, earliest_ns, latest_ns };
-            let gap = Entry::lost(lost, "they had not reached the disk when the node stopped");
+            let gap = Entry::lost(lost, "they had not been written to disk when the node stopped");
             // If the disk is full, the next start writes the gap.
             drop(series.write_packed(&[gap]));
         }
@@ -180,7 +180,7 @@ impl Series {
 
     /// Returns the gap for the lines that were deleted to free disk space.
     pub(crate) fn eviction_gap(&self) -> Option<Entry> {
-        let reason = "they were deleted, as the logs had reached log_quota or the disk was nearly full";
+        let reason = "they were deleted because the logs reached log_quota or the disk was nearly full";
         self.state.evicted.map(|span| Entry::lost(span, reason))
     }
 

@@ -34,13 +34,13 @@ fn needs(status: &BackupStatus, task: &Task, host: &str) -> bool {
 
 fn of_task(task: &Task) -> Option<Problem> {
     let (subject, name) = match task.task.as_str() {
-        "store" => ("store", "the backup of the cluster".to_owned()),
+        "store" => ("store", "the cluster state backup".to_owned()),
         "volumes" => (task.deployment.as_str(), format!("the backup of {}", task.deployment)),
-        "verify" => ("verify", "the drill of the backups".to_owned()),
+        "verify" => ("verify", "the restore test".to_owned()),
         other => (other, format!("the {other} of old backups")),
     };
     let (what, since_ms) = if !task.error.is_empty() {
-        (format!("{name} has failed: {}", task.error), task.started_at_ms)
+        (format!("{name} failed: {}", task.error), task.started_at_ms)
     } else if task.is_overdue {
         (format!("{name} is overdue"), task.succeeded_at_ms)
     } else {

@@ -31,7 +31,7 @@ fn of_domain(view: &View, status: &CertificateStatus<'_>, now_ms: u64) -> Option
             Kind::Certificate,
             domain.as_str(),
             &what,
-            "`jaco certificate list` has the last attempt and the next",
+            "`jaco certificate list` shows the last and the next attempt",
         )
     })
 }

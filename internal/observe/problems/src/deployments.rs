@@ -67,8 +67,8 @@ fn waiting_data(deployment: &Deployment) -> Option<Problem> {
         return None;
     }
     let message = details.get("message")?;
-    let what = format!("{name}/{} waits for its data: {message}", details.get("service")?);
-    let advice = format!("`jaco status {name}` lists your choices, and `jaco volume list` the copies");
+    let what = format!("{name}/{} is waiting for its data: {message}", details.get("service")?);
+    let advice = format!("`jaco status {name}` lists your options, and `jaco volume list` shows the copies");
     Some(Problem { is_critical: true, ..Problem::new(Kind::DataWaits, name.as_str(), &what, &advice) })
 }
 
@@ -76,8 +76,8 @@ fn failed_rollout(view: &View, deployment: &Deployment, active: &DeploymentRevis
     let name = &deployment.name;
     let is_paused = |rollout: &&Rollout| rollout.state == RolloutState::Paused && rollout.has_failure();
     if let Some(paused) = view.of_deployment::<Rollout>(name).find(is_paused) {
-        let what = format!("the rollout of {name}/{} has paused: {}", paused.service, paused.reason);
-        let advice = format!("apply a repair, or run `jaco rollout abort {name}` or `jaco rollout resume {name}`");
+        let what = format!("the rollout of {name}/{} is paused: {}", paused.service, paused.reason);
+        let advice = format!("apply a fix, or run `jaco rollout abort {name}` or `jaco rollout resume {name}`");
         let since_ms = Some(paused.started_at_ms);
         return Some(Problem { since_ms, ..Problem::new(Kind::RolloutFailed, name.as_str(), &what, &advice) });
     }
@@ -88,7 +88,7 @@ fn failed_rollout(view: &View, deployment: &Deployment, active: &DeploymentRevis
         "revision {revision} of {name} was aborted, and revision {} is active again: {}",
         active.revision, aborted.reason
     );
-    let advice = format!("`jaco logs {name} --revision {revision}` has what it printed; the next apply ends this");
+    let advice = format!("`jaco logs {name} --revision {revision}` shows its logs; the next apply clears this problem");
     let since_ms = Some(active.applied_at_ms.max(aborted.started_at_ms));
     Some(Problem { since_ms, ..Problem::new(Kind::RolloutFailed, name.as_str(), &what, &advice) })
 }
@@ -102,8 +102,8 @@ fn failed_job(view: &View, job: &Job, deployment: &Deployment, of_nodes: &[Probl
         return None;
     }
     let subject = service_key(&job.deployment, &job.name);
-    let what = format!("the last run of the job {subject} has failed: {}", last.reason);
-    let advice = format!("read `jaco job logs {subject}`, and try again with `jaco job run {subject}`");
+    let what = format!("the last run of job {subject} failed: {}", last.reason);
+    let advice = format!("check `jaco job logs {subject}`, and retry with `jaco job run {subject}`");
     let host = view.get::<ReplicaDesired>(last.replica.as_str()).map(|replica| replica.hostname.as_str());
     let its_node =
         of_nodes.iter().filter(|problem| problem.kind == Kind::NodeDown && Some(problem.subject.as_str()) == host);

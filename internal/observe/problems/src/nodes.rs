@@ -20,9 +20,9 @@ const HOUR_MS: u64 = 3_600_000;
 
 /// Returns the problem for a node that has had no quorum since this time. Everything else that it knows may be stale.
 pub(crate) fn no_majority(hostname: &Hostname, since_ms: u64) -> Problem {
-    let what = format!("{hostname} reaches no majority of the nodes, so nothing can change or fail over there");
+    let what = format!("{hostname} has no quorum, so it cannot make changes or fail over");
     let advice =
-        "bring the other nodes or the network back; if they are lost for good, see `jaco cluster recover --help`";
+        "restore the other nodes or the network; if the nodes are permanently lost, see `jaco cluster recover --help`";
     Problem {
         is_critical: true,
         since_ms: Some(since_ms),
@@ -43,11 +43,14 @@ pub(crate) fn down(view: &View) -> Vec<Problem> {
             .on_node::<VolumeCopy>(node.id)
             .any(|copy| copy.is_written && !copy.is_superseded() && !copy.is_external());
         let for_good = if has_data && view.count::<BackupSettings>() > 0 {
-            format!("if it is lost for good, run `jaco backup restore --node {host}` for its volumes, then {removal}")
+            format!(
+                "if it is permanently lost, run `jaco backup restore --node {host}` to restore its volumes, then \
+                 {removal}"
+            )
         } else {
-            format!("one that is lost for good is removed by {removal}, which gives up the data on it")
+            format!("if it is permanently lost, run {removal}, which abandons the data on it")
         };
-        let advice = format!("start its server, or read `journalctl -u jaco` there; {for_good}");
+        let advice = format!("start the server, or check `journalctl -u jaco` on it; {for_good}");
         // A daemon exits when its data directory becomes read-only.
         let cause = status.details.get(DISK_PRESSURE_DETAIL).map(|pressure| format!("; before that, {pressure}"));
         let what = format!("{host} is down{}", cause.unwrap_or_default());
@@ -68,9 +71,10 @@ pub(crate) fn flapping(view: &View, now_ms: u64) -> Vec<Problem> {
     let problem = |node: &Node| {
         let host = node.hostname.as_str();
         let since_ms = Some(*flapping.get(host)?);
-        let what = format!("{host} is flapping: it fails again and again");
+        let what = format!("{host} is flapping: it fails repeatedly");
         let advice = format!(
-            "check its link, its engine and its load; `jaco node drain {host}` keeps replicas off it meanwhile"
+            "check its network link, Docker daemon and load; meanwhile, `jaco node drain {host}` keeps replicas off \
+             it"
         );
         Some(Problem { since_ms, ..Problem::new(Kind::NodeFlapping, host, &what, &advice) })
     };
@@ -129,7 +133,7 @@ fn details(view: &View, node: &Node, status: &NodeStatus, vitals: Option<&v1::Vi
         reasons.push("it is evicted".to_owned());
     }
     if status.state == NodeState::DrainTimeout {
-        reasons.push("its drain has taken too long".to_owned());
+        reasons.push("its drain timed out".to_owned());
     }
     if view.get::<NodeMark>(&node.id.to_string()).is_some_and(|mark| mark.is_ahead) {
         reasons.push(NodeMark::why_left_out(host));
@@ -151,30 +155,35 @@ fn disks(node: &Node, status: &NodeStatus, vitals: Option<&v1::Vitals>) -> Optio
     let worst = endangered.min_by_key(|disk| (!is_nearly_full(disk), disk.full_in_ms));
     let (what, is_critical) = match worst {
         _ if status.details.contains_key(DISK_FULL_DETAIL) => {
-            (format!("the disk of the data directory on {host} is full, so that it stores no change"), true)
+            (format!("the data directory's disk on {host} is full, so the node cannot store changes"), true)
         }
         _ if let Some(pressure) = status.details.get(DISK_PRESSURE_DETAIL) => (format!("on {host}, {pressure}"), true),
         Some(disk) if is_nearly_full(disk) => {
             let folder = &disk.folder;
             let size = size_text(disk.size_bytes);
-            (format!("the disk of {folder} on {host} ({size}) is nearly full"), true)
+            (format!("the disk that holds {folder} on {host} ({size}) is nearly full"), true)
         }
         Some(disk) => {
             let hours = disk.full_in_ms?.div_ceil(HOUR_MS);
-            (format!("the disk of {} on {host} will be full within {hours} h at its present pace", disk.folder), false)
+            (
+                format!(
+                    "the disk that holds {} on {host} will be full within {hours} h at the current rate",
+                    disk.folder
+                ),
+                false,
+            )
         }
         None => return None,
     };
-    let advice = "`jaco top --since 24h` shows the volumes that grow, and `jaco image prune` frees room";
+    let advice = "`jaco top --since 24h` shows which volumes are growing, and `jaco image prune` frees disk space";
     let since_ms = worst.and_then(|disk| disk.endangered_since_ms);
     Some(Problem { is_critical, since_ms, ..Problem::new(Kind::DiskFull, host, &what, advice) })
 }
 
 fn waiting_data(view: &View, node: &Node) -> Option<Problem> {
     let host = node.hostname.as_str();
-    let what = format!("{host} was put back to an earlier state, and its replicas with data wait");
-    let advice =
-        format!("if that older data is what you want, run `jaco node accept-data {host}`; otherwise restore a backup");
+    let what = format!("{host} was restored from a snapshot, and its stateful replicas are waiting");
+    let advice = format!("to use the older data, run `jaco node accept-data {host}`; otherwise, restore a backup");
     view.data_waits(node.id)
         .then(|| Problem { is_critical: true, ..Problem::new(Kind::DataWaits, host, &what, &advice) })
 }
@@ -182,7 +191,7 @@ fn waiting_data(view: &View, node: &Node) -> Option<Problem> {
 fn log_export(node: &Node, vitals: &v1::Vitals) -> Option<Problem> {
     let host = node.hostname.as_str();
     let failure = vitals.log_export.as_ref()?;
-    let what = format!("the logs of {host} do not reach their server: {}", failure.reason);
-    let advice = format!("check that server, and `log_export` in the jacod.yaml of {host}");
+    let what = format!("cannot export the logs of {host} to the log server: {}", failure.reason);
+    let advice = format!("check the log server, and `log_export` in jacod.yaml on {host}");
     Some(Problem { since_ms: Some(failure.since_ms), ..Problem::new(Kind::LogExport, host, &what, &advice) })
 }

@@ -38,10 +38,10 @@ impl Replica<'_> {
     /// Returns why the replica is not working, or `None` if it is merely starting.
     fn failure(&self) -> Option<String> {
         if self.is_node_silent {
-            return Some(format!("{} does not answer", self.desired.hostname));
+            return Some(format!("{} is not responding", self.desired.hostname));
         }
         if self.is_node_failing {
-            return Some(format!("{} cannot serve", self.desired.hostname));
+            return Some(format!("{} cannot serve traffic", self.desired.hostname));
         }
         let seen = self.observed.filter(|seen| seen.generation == self.desired.generation)?;
         let code = seen.code.filter(|code| *code != ErrorCode::DependsOnUnmet);
@@ -193,16 +193,16 @@ impl<'a> Service<'a> {
         let (limit, advice) = match self.memory_limit {
             Some(bytes) => (
                 format!("at its limit of {}", size_text(bytes)),
-                "raise that limit, or find what takes so much".to_owned(),
+                "raise the limit, or find out what uses so much memory".to_owned(),
             ),
             None => (
-                format!("without a limit of its own, on {host}"),
-                format!("give {host} more memory, or its services limits"),
+                format!("on {host}, where it has no memory limit"),
+                format!("add memory to {host}, or set memory limits for its services"),
             ),
         };
-        let what = format!("{subject} has run out of memory {limit}: the kernel has killed a process of {id}");
+        let what = format!("{subject} ran out of memory {limit}: the kernel killed a process in {id}");
         let advice =
-            format!("{advice}; `jaco top {subject} --since 24h` shows a slow rise, but no burst of a few seconds");
+            format!("{advice}; `jaco top {subject} --since 24h` shows gradual growth, but not spikes of a few seconds");
         Some(Problem { since_ms: Some(since_ms), ..Problem::new(Kind::MemoryKill, subject, &what, &advice) })
     }
 
@@ -214,14 +214,14 @@ impl<'a> Service<'a> {
         let ending = first.observed.and_then(|seen| seen.mishaps.last_ending);
         let how = match ending.map(|ending| ending.exit_code) {
             Some(Some(code)) => format!(", with exit code {code}"),
-            Some(None) => ", at its health check".to_owned(),
+            Some(None) => ", failing its health check".to_owned(),
             None => String::new(),
         };
-        let what = format!("{subject} fails again and again{how} ({count} of {})", replicas_text(self.wanted));
+        let what = format!("{subject} is in a crash loop{how} ({count} of {})", replicas_text(self.wanted));
         Some(Problem {
             is_critical: count >= self.wanted,
             since_ms: Some(since_ms),
-            ..Problem::new(Kind::ReplicasLoop, subject, &what, &format!("read `jaco logs {subject} --tail 50`"))
+            ..Problem::new(Kind::ReplicasLoop, subject, &what, &format!("check `jaco logs {subject} --tail 50`"))
         })
     }
 
@@ -263,7 +263,12 @@ impl<'a> Service<'a> {
                 .or(never_ran.then_some(self.applied_at_ms)),
             cause: of_cause.map(Problem::root),
             is_expected: (failure.is_none() && (is_starting || is_held)) || is_node_restarting || is_short_by_drain,
-            ..Problem::new(Kind::ReplicasMissing, subject, &what, &format!("`jaco {command} {subject}` says why"))
+            ..Problem::new(
+                Kind::ReplicasMissing,
+                subject,
+                &what,
+                &format!("`jaco {command} {subject}` shows the reason"),
+            )
         })
     }
 }

@@ -37,8 +37,8 @@ fn of_route(view: &View, facts: &Facts, route: &Route, known: &[Problem]) -> Opt
     }
     let service = service_key(&route.deployment, &route.service);
     let of_service = known.iter().filter(|problem| problem.subject == service);
-    let what = format!("over 5 % of the answers of {name} are 5xx");
-    let advice = format!("read `jaco logs {service} --source ingress,containers --since 10m`");
+    let what = format!("more than 5 % of the responses for {name} are 5xx");
+    let advice = format!("check `jaco logs {service} --source ingress,containers --since 10m`");
     Some(Problem {
         deployment: Some(route.deployment.clone()),
         is_critical: true,

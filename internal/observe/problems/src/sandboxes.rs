@@ -7,8 +7,8 @@ use crate::problem::{Kind, Problem};
 
 pub(crate) fn find(view: &View, facts: &Facts) -> Vec<Problem> {
     let problem = |(template, reason): (jaco_sandboxes::Template, String)| {
-        let what = format!("no sandbox of {} can start: {reason}", template.key());
-        let advice = "correct the template in jaco.yaml and apply it, or give a node what the template needs";
+        let what = format!("cannot start sandboxes from template {}: {reason}", template.key());
+        let advice = "fix the template in jaco.yaml and apply it, or make sure that a node meets its requirements";
         let problem = Problem::new(Kind::SandboxTemplate, template.key(), &what, advice);
         Problem { deployment: Some(template.deployment), is_critical: true, ..problem }
     };

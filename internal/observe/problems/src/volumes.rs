@@ -10,7 +10,7 @@ pub(crate) fn find(view: &View) -> Vec<Problem> {
         let writes = copy.divergence()?;
         let status = view.get::<NodeStatus>(&copy.node.to_string())?;
         let (name, host) = (copy.name(), view.hostname(copy.node)?);
-        let what = format!("the copy of {name} on {host} is diverged: it has {writes}");
+        let what = format!("the copy of {name} on {host} has diverged: it contains {writes}");
         Some(Problem {
             deployment: Some(copy.deployment.clone()),
             since_ms: Some(writes.until_ms),

@@ -6,19 +6,20 @@ use jaco_types::{ErrorCode, UserError};
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum HistoryError {
-    #[error("a curve has 1 to {limit} points")]
+    #[error("a time series must have between 1 and {limit} points")]
     WrongPoints { limit: u32 },
-    #[error("the period is empty: --since must be in the past, and before --until")]
+    #[error("the period is empty; --since must be in the past and before --until")]
     EmptyPeriod,
-    #[error("the period is too long ago: the history has 31 days")]
+    #[error("the period is too far in the past; usage history is retained for 31 days")]
     TooLongAgo,
-    #[error("this node has no ring for that period")]
+    #[error("this node has no usage history with the requested period and resolution")]
     NoRing,
     #[error(
-        "{curves} curves of {points} points are too much for one answer; name a deployment, or ask for fewer points"
+        "{curves} time series with {points} points each are too large for one response; specify a deployment or \
+         request fewer points"
     )]
     TooLarge { curves: usize, points: u32, limit: usize },
-    #[error("the folder `history` of the data directory cannot be read: {0}")]
+    #[error("cannot read `history` in the data directory: {0}")]
     Unreadable(io::Error),
 }
 

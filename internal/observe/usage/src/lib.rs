@@ -99,7 +99,7 @@ impl Kept {
     /// Samples that cannot be written are dropped, because some ring buffers may already contain them.
     fn write(&mut self) {
         if let Err(error) = self.files.write(&std::mem::take(&mut self.unwritten)) {
-            tracing::warn!(%error, "the last minutes of the usage history could not be written");
+            tracing::warn!(%error, "cannot write the last few minutes of usage history");
         }
     }
 }

@@ -32,7 +32,7 @@ impl Files {
             return Ok(());
         }
         let copied = copy_below(Path::new(SKELETON), &self.home);
-        copied.map_err(|error| io::Error::other(format!("{SKELETON} cannot be copied into the home: {error}")))
+        copied.map_err(|error| io::Error::other(format!("cannot copy {SKELETON} to the home directory: {error}")))
     }
 
     /// Returns the absolute path, without `.` and `..` components.
@@ -72,7 +72,7 @@ impl Files {
     pub(crate) fn make_directory(&self, path: &str) -> Result<Entry, Failure> {
         let path = self.resolve(path);
         if path.exists() && !path.is_dir() {
-            return Err(Failure::Invalid(format!("{} exists, and is no directory", path.display())));
+            return Err(Failure::Invalid(format!("{} exists but is not a directory", path.display())));
         }
         make_parents(&path)?;
         fs::create_dir(&path).map_err(at(&path))?;
@@ -141,7 +141,7 @@ impl Files {
 /// Opens only regular files: a pipe would block, and a device might never reach EOF.
 pub(crate) fn open_regular(options: &mut fs::OpenOptions, path: &Path) -> Result<File, Failure> {
     if fs::metadata(path).is_ok_and(|found| !found.is_file()) {
-        return Err(Failure::Invalid(format!("{} is no regular file", path.display())));
+        return Err(Failure::Invalid(format!("{} is not a regular file", path.display())));
     }
     options.custom_flags(system::O_NONBLOCK).open(path).map_err(at(path))
 }

@@ -249,12 +249,16 @@ impl Failure {
         match error.kind() {
             NotFound | ConnectionRefused => Failure::Missing(text),
             AlreadyExists | DirectoryNotEmpty => Failure::Exists(text),
-            ReadOnlyFilesystem => Failure::Denied(format!("{text}; a sandbox writes only below /home/user and /tmp")),
+            ReadOnlyFilesystem => {
+                Failure::Denied(format!("{text}; only /home/user and /tmp are writable in a sandbox"))
+            }
             PermissionDenied => Failure::Denied(text),
             InvalidInput | InvalidFilename | IsADirectory | NotADirectory | ArgumentListTooLong | Unsupported
             | CrossesDevices | BrokenPipe => Failure::Invalid(text),
             StorageFull | FileTooLarge => Failure::Full(text),
-            WouldBlock | OutOfMemory => Failure::Busy(format!("{text}; the sandbox is out of processes or memory")),
+            WouldBlock | OutOfMemory => {
+                Failure::Busy(format!("{text}; the sandbox has reached its process or memory limit"))
+            }
             _ => Failure::Other(text),
         }
     }

@@ -22,7 +22,8 @@ struct Outputs([Option<(Stream, Arc<File>)>; 2]);
 
 /// Returns when the command has exited and its output has closed.
 pub(crate) fn run(processes: &Processes, start: Start, starter: &Arc<TcpStream>) -> Result<(), Failure> {
-    let (streams, input, mut outputs) = open_streams(&start).map_err(|error| Failure::of("its streams", &error))?;
+    let (streams, input, mut outputs) =
+        open_streams(&start).map_err(|error| Failure::of("the output streams", &error))?;
     let (process, ended) = processes.spawn(start, streams, input)?;
     drop(process.attach(starter));
     outputs.follow(processes, &process, &ended, starter);

@@ -24,7 +24,7 @@ impl Ports {
         let relayed = if self.open.fetch_add(1, Ordering::Relaxed) < MOST_CONNECTIONS {
             relay(daemon, port)
         } else {
-            Err(Failure::Busy(format!("the ports of this sandbox have {MOST_CONNECTIONS} connections already")))
+            Err(Failure::Busy(format!("this sandbox already has {MOST_CONNECTIONS} connections to its ports")))
         };
         self.open.fetch_sub(1, Ordering::Relaxed);
         relayed
@@ -42,7 +42,7 @@ fn relay(daemon: &TcpStream, port: u16) -> Result<(), Failure> {
             // The daemon never half-closes a connection, so the other direction no longer has a reader.
             drop(program.shutdown(Shutdown::Both));
         });
-        towards_program.map_err(|error| Failure::of("no thread for the connection", &error))?;
+        towards_program.map_err(|error| Failure::of("cannot start a thread for the connection", &error))?;
         drop(wire::write(daemon, &Reply::Done).and_then(|()| io::copy(&mut &program, &mut &*daemon)));
         drop(daemon.shutdown(Shutdown::Write));
         Ok(())

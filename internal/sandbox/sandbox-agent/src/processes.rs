@@ -82,7 +82,9 @@ impl Processes {
         if let Some((name, _)) =
             variables.iter().find(|(name, value)| name.contains(['=', '\0']) || value.contains('\0'))
         {
-            return Err(Failure::Invalid(format!("the variable {name:?} has a zero byte, or `=` in its name")));
+            return Err(Failure::Invalid(format!(
+                "environment variable {name:?} contains a NUL byte, or `=` in its name"
+            )));
         }
         locked(&self.table).owners_variables = variables;
         Ok(())
@@ -112,7 +114,7 @@ impl Processes {
             Ok(child) => child.id(),
             // `Missing` would mean that the process that the caller selected does not exist.
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                return Err(Failure::Invalid(format!("the image has no program {program}")));
+                return Err(Failure::Invalid(format!("executable {program} not found in the image")));
             }
             Err(error) => return Err(Failure::of(program, &error)),
         };
@@ -137,7 +139,7 @@ impl Processes {
     pub(crate) fn signal(&self, selector: &Selector, signal: i32) -> Result<(), Failure> {
         let table = locked(&self.table);
         let process = table.find(selector)?;
-        system::signal_group(process.pid, signal).map_err(|error| Failure::of("the signal", &error))?;
+        system::signal_group(process.pid, signal).map_err(|error| Failure::of("cannot send the signal", &error))?;
         if signal == system::SIGKILL {
             drop(self.changed.wait_timeout_while(table, KILL_WAIT, |_| process.exit.get().is_none()));
         }
@@ -157,9 +159,9 @@ impl Table {
     fn find(&self, selector: &Selector) -> Result<Arc<Process>, Failure> {
         let mut running = self.running.values().map(|(process, _)| process);
         let (found, name) = match selector {
-            Selector::Pid(pid) => (running.find(|process| process.pid == *pid), format!("the id {pid}")),
+            Selector::Pid(pid) => (running.find(|process| process.pid == *pid), format!("PID {pid}")),
             Selector::Tag(tag) => {
-                (running.find(|process| process.start.tag.as_ref() == Some(tag)), format!("the tag {tag:?}"))
+                (running.find(|process| process.start.tag.as_ref() == Some(tag)), format!("tag {tag:?}"))
             }
         };
         found.cloned().ok_or_else(|| Failure::Missing(format!("no running command has {name}")))
@@ -169,11 +171,11 @@ impl Table {
 impl Process {
     pub(crate) fn attach(&self, connection: &Arc<TcpStream>) -> Result<(), Failure> {
         let mut followers = locked(&self.followers);
-        let followers = followers.as_mut().ok_or_else(|| Failure::Missing("the command has ended".to_owned()))?;
+        let followers = followers.as_mut().ok_or_else(|| Failure::Missing("the command has exited".to_owned()))?;
         // The daemon sends nothing more on such a connection, so a readable one has been closed.
         followers.retain(|follower| system::readable([Some(follower.as_fd())], Some(Duration::ZERO)) == [false]);
         if followers.len() >= MAX_FOLLOWERS {
-            return Err(Failure::Busy(format!("{MAX_FOLLOWERS} clients follow this command already")));
+            return Err(Failure::Busy(format!("{MAX_FOLLOWERS} clients are already attached to this command")));
         }
         wire::write(&**connection, &Reply::Started(self.pid))?;
         followers.push(Arc::clone(connection));
@@ -202,17 +204,17 @@ impl Process {
     }
 
     fn input(&self) -> Result<Arc<File>, Failure> {
-        let closed = || Failure::Invalid("the command was started without input, or that was closed".to_owned());
+        let closed = || Failure::Invalid("the command's stdin is closed, or was never opened".to_owned());
         locked(&self.input).clone().ok_or_else(closed)
     }
 
     pub(crate) fn write(&self, bytes: &[u8]) -> Result<(), Failure> {
-        (&*self.input()?).write_all(bytes).map_err(|error| Failure::of("the input of the command", &error))
+        (&*self.input()?).write_all(bytes).map_err(|error| Failure::of("the command's stdin", &error))
     }
 
     pub(crate) fn close_input(&self) -> Result<(), Failure> {
         if self.start.terminal.is_some() {
-            return Err(Failure::Invalid("the input of a terminal cannot be closed; send Ctrl-D".to_owned()));
+            return Err(Failure::Invalid("the stdin of a terminal cannot be closed; send Ctrl-D instead".to_owned()));
         }
         locked(&self.input).take();
         Ok(())
@@ -220,7 +222,7 @@ impl Process {
 
     pub(crate) fn resize(&self, size: TerminalSize) -> Result<(), Failure> {
         if self.start.terminal.is_none() {
-            return Err(Failure::Invalid("the command has no terminal".to_owned()));
+            return Err(Failure::Invalid("the command does not have a terminal".to_owned()));
         }
         Ok(system::resize_terminal(&*self.input()?, size)?)
     }

@@ -49,7 +49,10 @@ pub fn serve(address: &str, greeting: &str, command: &[String]) -> io::Result<In
         let connection = Arc::new(connection);
         let own = Arc::clone(&connection);
         if let Err(error) = Builder::new().spawn(move || agent.converse(&own)) {
-            drop(wire::write(&*connection, &Reply::Failed(Failure::of("no thread for the request", &error))));
+            drop(wire::write(
+                &*connection,
+                &Reply::Failed(Failure::of("cannot start a thread for the request", &error)),
+            ));
             drop(connection.shutdown(Shutdown::Write));
         }
     }

@@ -22,7 +22,7 @@ static DRAFTS: AtomicU64 = AtomicU64::new(0);
 
 pub(crate) fn write(path: &Path, metadata: &Variables, daemon: &TcpStream) -> Result<(), Failure> {
     make_parents(path)?;
-    let not_written = |error: io::Error| Failure::of(format_args!("{} was not written", path.display()), &error);
+    let not_written = |error: io::Error| Failure::of(format_args!("cannot write {}", path.display()), &error);
     match File::create_new(path) {
         Ok(file) => return fill(file, path, Permissions::from_mode(0o644), metadata, daemon).map_err(not_written),
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}

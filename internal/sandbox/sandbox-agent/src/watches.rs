@@ -69,7 +69,7 @@ impl Watches {
     pub(crate) fn begin(&self, watch: &Watch) -> Result<u32, Failure> {
         let mut table = locked(&self.table);
         if table.open.len() >= MAX_WATCHES {
-            return Err(Failure::Busy(format!("the sandbox has {MAX_WATCHES} watches already; stop one of them")));
+            return Err(Failure::Busy(format!("the sandbox already has {MAX_WATCHES} watches; stop one of them")));
         }
         let root = self.files.resolve(&watch.path);
         let failed = |error: io::Error| Failure::of(root.display(), &error);
@@ -103,7 +103,7 @@ impl Watches {
         let (mut state, _) = waited.unwrap_or_else(PoisonError::into_inner);
         let changes = std::mem::take(&mut state.changes);
         if std::mem::take(&mut state.has_lost_changes) {
-            return Err(Failure::Busy("the watch has lost changes; list the directory, and ask more often".to_owned()));
+            return Err(Failure::Busy("the watch dropped events; list the directory and poll more often".to_owned()));
         }
         let reply = |(change, path): (Change, PathBuf)| {
             let has_entry = watcher.settings.has_entries && !matches!(change, Change::Removed | Change::Renamed);
@@ -119,7 +119,7 @@ impl Watches {
 }
 
 fn missing(number: u32) -> Failure {
-    Failure::Missing(format!("there is no watch {number}"))
+    Failure::Missing(format!("watch {number} not found"))
 }
 
 impl Watcher {

@@ -30,7 +30,7 @@ pub(crate) fn parse(headers: &HeaderMap) -> Result<(String, Target), Refusal> {
             .split_once('-')
             .and_then(|(port, id)| Some(Target::Port { id: id.to_owned(), port: port.parse().ok()? })),
     };
-    let text = "the address of a sandbox begins with a port and its id, as in 3000-<id>";
+    let text = "a sandbox hostname must start with a port and the sandbox ID, as in 3000-<id>";
     Ok((domain.to_owned(), target.ok_or_else(|| Refusal::new(StatusCode::NOT_FOUND, text))?))
 }
 

@@ -37,8 +37,8 @@ impl Refusal {
 
     pub(crate) fn not_offered(method: &Method, path: &str) -> Refusal {
         let text = format!(
-            "JACO does not offer {method} {path:.100}. Its sandboxes have commands, terminals, files and URLs, but no \
-             pause, fork, snapshots, metrics or volumes; templates and their egress are set in jaco.yaml"
+            "JACO does not support {method} {path:.100}. Sandboxes support commands, terminals, files and URLs, but \
+             not pause, fork, snapshots, metrics or volumes; configure templates and their egress in jaco.yaml"
         );
         Refusal::new(StatusCode::NOT_IMPLEMENTED, text)
     }
@@ -120,5 +120,7 @@ pub(crate) fn streamed(
 
 pub(crate) async fn read_whole(body: Incoming, most_bytes: usize) -> Result<Bytes, Refusal> {
     let read = Limited::new(body, most_bytes).collect().await.map(|all| all.to_bytes());
-    read.map_err(|_| Refusal::invalid(format!("the request has broken off, or is over {} KiB", most_bytes / 1024)))
+    read.map_err(|_| {
+        Refusal::invalid(format!("the request was interrupted or is larger than {} KiB", most_bytes / 1024))
+    })
 }

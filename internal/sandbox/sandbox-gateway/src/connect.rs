@@ -53,7 +53,7 @@ impl Link {
         match timeout(REPLY_LIMIT, step).await {
             Ok(Ok(done)) => Ok(done),
             Ok(Err(error)) => Err(self.explain(error).await),
-            Err(_) => Err(Refusal::new(StatusCode::GATEWAY_TIMEOUT, "the sandbox has not answered for a minute")),
+            Err(_) => Err(Refusal::new(StatusCode::GATEWAY_TIMEOUT, "the sandbox did not respond within a minute")),
         }
     }
 
@@ -86,7 +86,7 @@ pub(crate) enum Answer {
 impl Call {
     /// Returns the request's first or only message.
     pub(crate) async fn message<T: DeserializeOwned>(&mut self) -> Result<T, Refusal> {
-        self.next().await?.ok_or_else(|| Refusal::invalid("the request has no message"))
+        self.next().await?.ok_or_else(|| Refusal::invalid("the request contains no message"))
     }
 
     pub(crate) async fn next<T: DeserializeOwned>(&mut self) -> Result<Option<T>, Refusal> {
@@ -98,12 +98,12 @@ impl Call {
                 return parse(&message);
             }
             if self.received.len() > MOST_REQUEST_BYTES {
-                return Err(Refusal::invalid("a message has at most 4 MiB; send the rest in further ones"));
+                return Err(Refusal::invalid("a message must be at most 4 MiB; split the data into several messages"));
             }
-            match self.body.frame().await.transpose().map_err(|_| Refusal::invalid("the request has broken off"))? {
+            match self.body.frame().await.transpose().map_err(|_| Refusal::invalid("the request was interrupted"))? {
                 Some(frame) => self.received.extend_from_slice(&frame.into_data().unwrap_or_default()),
                 None if self.received.is_empty() => return Ok(None),
-                None if self.is_stream => return Err(Refusal::invalid("the request ends within a message")),
+                None if self.is_stream => return Err(Refusal::invalid("the request ends in the middle of a message")),
                 None => return parse(&self.received.split()),
             }
         }
@@ -131,7 +131,11 @@ where
     let (head, body) = request.into_parts();
     let kind = text(&head.headers, "content-type").unwrap_or_default().split(';').next().unwrap_or_default().trim();
     if kind != JSON && kind != STREAM {
-        return Refusal::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, "only Connect with JSON is supported").into_answer();
+        return Refusal::new(
+            StatusCode::UNSUPPORTED_MEDIA_TYPE,
+            "only the Connect protocol with JSON encoding is supported",
+        )
+        .into_answer();
     }
     let time_limit =
         text(&head.headers, "connect-timeout-ms").and_then(|ms| ms.parse().ok()).map(Duration::from_millis);
@@ -181,7 +185,7 @@ fn stream_of(
     };
     let frames = stream::unfold(Some(messages.boxed()), move |messages| async move {
         let mut messages = messages?;
-        let late = || Some(Err(Refusal::new(StatusCode::GATEWAY_TIMEOUT, "the time of the call is over")));
+        let late = || Some(Err(Refusal::new(StatusCode::GATEWAY_TIMEOUT, "the call timed out")));
         let next = match deadline {
             Some(deadline) if deadline <= Instant::now() => late(),
             Some(deadline) => tokio::time::timeout_at(deadline, messages.next()).await.unwrap_or_else(|_| late()),

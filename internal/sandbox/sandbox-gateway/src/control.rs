@@ -84,7 +84,8 @@ async fn client(api: &Api, headers: &HeaderMap) -> Result<Client, Refusal> {
     // Some SDKs accept only keys with this prefix.
     let key = text(headers, "x-api-key").map(|key| key.strip_prefix("e2b_").unwrap_or(key));
     let authorization = key.and_then(|key| HeaderValue::try_from(format!("Bearer {key}")).ok());
-    let missing = "X-API-Key is missing: set E2B_API_KEY to `e2b_` and a token of `jaco token issue --role sandbox`";
+    let missing = "the X-API-Key header is missing; set E2B_API_KEY to `e2b_` followed by a token from `jaco token \
+                   issue --role sandbox`";
     let authorization = authorization.ok_or_else(|| Refusal::new(StatusCode::UNAUTHORIZED, missing))?;
     // The ingress sets this header.
     let address = text(headers, "x-real-ip").and_then(|address| address.parse().ok());

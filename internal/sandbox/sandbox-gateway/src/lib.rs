@@ -83,8 +83,8 @@ impl Gateway {
     async fn answer(&self, request: Request<Incoming>) -> Result<Response<Body>, Refusal> {
         let (domain, target) = address::parse(request.headers())?;
         let deployment = self.sandboxes.deployment_at(&domain);
-        let deployment =
-            deployment.ok_or_else(|| Refusal::new(StatusCode::NOT_FOUND, "this domain has no sandboxes"))?;
+        let deployment = deployment
+            .ok_or_else(|| Refusal::new(StatusCode::NOT_FOUND, "no sandboxes are configured for this domain"))?;
         match target {
             Target::Api => control::answer(&self.api, &deployment, request).await,
             Target::Port { id, port: jaco_sandbox_agent::PORT } => {

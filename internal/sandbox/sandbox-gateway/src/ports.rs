@@ -32,14 +32,15 @@ pub(crate) async fn answer(
     };
     let entrance = match gateway.sandboxes.entrance(deployment, id).await {
         Ok(entrance) => entrance,
-        Err(error) => return refuse(error.into(), "This sandbox is gone", false),
+        Err(error) => return refuse(error.into(), "This sandbox no longer exists", false),
     };
     if entrance.sandbox.is_private {
         if let Some(answer) = take_link(&request, &entrance.tokens.url) {
             return answer;
         }
         if !take_token(request.headers_mut(), &entrance.tokens.url) {
-            let text = format!("it needs its URL token, in the field {TOKEN_FIELD} or as ?{TOKEN_PARAMETER}=");
+            let text =
+                format!("a URL token is required; send it in the {TOKEN_FIELD} header or as ?{TOKEN_PARAMETER}=");
             return refuse(Refusal::new(StatusCode::FORBIDDEN, text), "This sandbox is private", false);
         }
     }
@@ -47,10 +48,10 @@ pub(crate) async fn answer(
     match pass_on(gateway, &link, port, request).await {
         Ok(answer) => answer,
         Err(refusal) if refusal.status == StatusCode::NOT_FOUND => {
-            let text = format!("the sandbox is running but port is not open: nothing listens on {port} yet");
+            let text = format!("the sandbox is running but port is not open: nothing is listening on port {port} yet");
             refuse(Refusal::new(StatusCode::BAD_GATEWAY, text), "Starting…", true)
         }
-        Err(refusal) => refuse(refusal, "The sandbox does not answer", true),
+        Err(refusal) => refuse(refusal, "The sandbox is not responding", true),
     }
 }
 
@@ -61,7 +62,7 @@ async fn pass_on(
     mut request: Request<Incoming>,
 ) -> Result<Response<Body>, Refusal> {
     let broken = |error: hyper::Error| {
-        Refusal::new(StatusCode::BAD_GATEWAY, format!("port {port} gave no answer of HTTP: {error}"))
+        Refusal::new(StatusCode::BAD_GATEWAY, format!("port {port} did not return a valid HTTP response: {error}"))
     };
     let (agent, _done) = link.call(&jaco_sandbox_agent::Request::Connect(port)).await?;
     let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(agent)).await.map_err(broken)?;

@@ -97,7 +97,7 @@ impl From<Terminal> for TerminalSize {
 }
 
 pub(crate) async fn answer(link: &Link, name: &str, mut call: Call) -> Result<Answer, Refusal> {
-    let missing = |field: &str| Refusal::invalid(format!("the request has no `{field}`"));
+    let missing = |field: &str| Refusal::invalid(format!("the request is missing `{field}`"));
     match name {
         "Start" => return follow(link, &Request::Start(start(call.message().await?, &call))).await,
         "Connect" => return follow(link, &Request::Attach(call.message::<About>().await?.process.into())).await,
@@ -138,7 +138,9 @@ fn start(StartRequest { process, pty, tag, stdin }: StartRequest, call: &Call) -
 fn signal_number(signal: &Value) -> Result<i32, Refusal> {
     let known = [("SIGNAL_SIGTERM", 15), ("SIGNAL_SIGKILL", 9)];
     let found = known.into_iter().find(|(name, number)| signal == name || signal == number);
-    found.map(|(_, number)| number).ok_or_else(|| Refusal::invalid("the signal is SIGNAL_SIGTERM or SIGNAL_SIGKILL"))
+    found
+        .map(|(_, number)| number)
+        .ok_or_else(|| Refusal::invalid("the signal must be SIGNAL_SIGTERM or SIGNAL_SIGKILL"))
 }
 
 fn listed(reply: Reply) -> Option<Value> {
@@ -183,7 +185,7 @@ fn end(exit: Exit) -> Value {
     };
     let error = match exit {
         Exit::Code(0) => None,
-        Exit::Signal(9) => Some(format!("{status}, by a request or for lack of memory in the sandbox")),
+        Exit::Signal(9) => Some(format!("{status}, either on request or because the sandbox ran out of memory")),
         Exit::Code(_) | Exit::Signal(_) => Some(status.clone()),
     };
     json!({ "exitCode": code, "exited": matches!(exit, Exit::Code(_)), "status": status, "error": error })
@@ -199,7 +201,7 @@ async fn send_input(link: &Link, agent: &mut Agent, process: &Selector, input: I
 
 async fn stream_input(link: &Link, mut call: Call) -> Result<(), Refusal> {
     let InputEvent::Start { process } = call.message().await? else {
-        return Err(Refusal::invalid("the first message must name the process"));
+        return Err(Refusal::invalid("the first message must specify the process"));
     };
     let mut agent = link.connect().await?;
     let process = process.into();

@@ -25,7 +25,7 @@ fn unauthorised(text: &str) -> Refusal {
 
 pub(crate) fn check_access(headers: &HeaderMap, token: &str) -> Result<(), Refusal> {
     if !text(headers, "x-access-token").is_some_and(|given| is_same(given, token)) {
-        return Err(unauthorised("the access token of the sandbox is missing in X-Access-Token, or wrong"));
+        return Err(unauthorised("the sandbox access token in X-Access-Token is missing or invalid"));
     }
     let login = text(headers, "authorization").and_then(|value| STANDARD.decode(value.strip_prefix("Basic ")?).ok());
     check_user(String::from_utf8_lossy(&login.unwrap_or_default()).trim_end_matches(':'))
@@ -35,7 +35,8 @@ fn check_user(name: &str) -> Result<(), Refusal> {
     if name.is_empty() || name == "user" {
         return Ok(());
     }
-    let text = "a sandbox has only the user `user`, and no root; install what it needs in the image of its template";
+    let text = "a sandbox has only the user `user` and no root access; install the software that you need in the \
+                template's image";
     Err(Refusal::new(StatusCode::FORBIDDEN, text))
 }
 

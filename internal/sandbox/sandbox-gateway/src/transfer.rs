@@ -31,13 +31,17 @@ const RESET_GRACE: Duration = Duration::from_millis(100);
 
 pub(crate) async fn answer(link: &Link, request: Request<Incoming>) -> Result<Response<Body>, Refusal> {
     let path = tokens::query(&request).remove("path");
-    let needed = |path: Option<String>| path.ok_or_else(|| Refusal::invalid("the parameter `path` is missing"));
+    let needed = |path: Option<String>| path.ok_or_else(|| Refusal::invalid("the `path` parameter is missing"));
     let (head, body) = request.into_parts();
     let boundary = text(&head.headers, "content-type").and_then(|kind| multer::parse_boundary(kind).ok());
     let is_compressed = match text(&head.headers, "content-encoding") {
         None | Some("identity") => false,
         Some("gzip") if boundary.is_none() => true,
-        Some(_) => return Err(Refusal::invalid("an upload is plain, or one file with `Content-Encoding: gzip`")),
+        Some(_) => {
+            return Err(Refusal::invalid(
+                "an upload must be uncompressed, or a single file with `Content-Encoding: gzip`",
+            ));
+        }
     };
     let written = match (&head.method, boundary) {
         (&Method::GET, _) => return download(link, needed(path)?).await,
@@ -67,11 +71,11 @@ fn metadata(headers: &HeaderMap) -> Result<Variables, Refusal> {
     let mut metadata = Variables::new();
     for (name, value) in headers {
         let Some(name) = name.as_str().strip_prefix(METADATA_PREFIX) else { continue };
-        let value = value.to_str().map_err(|_| Refusal::invalid("the metadata of a file is printable ASCII"))?;
+        let value = value.to_str().map_err(|_| Refusal::invalid("file metadata must be printable ASCII"))?;
         metadata.entry(name.to_owned()).or_insert_with(|| value.to_owned());
     }
     if metadata.iter().map(|(name, value)| name.len() + value.len()).sum::<usize>() > MOST_METADATA_BYTES {
-        return Err(Refusal::invalid("the metadata of a file has at most 4 KiB"));
+        return Err(Refusal::invalid("file metadata must be at most 4 KiB"));
     }
     Ok(metadata)
 }
@@ -111,8 +115,8 @@ async fn upload_body(mut upload: Upload<'_>, body: Incoming, is_compressed: bool
     let has_length = body.size_hint().exact().is_some();
     let mut pieces = body.into_data_stream();
     let mut decoder = flate2::write::MultiGzDecoder::new(Vec::new());
-    let damaged = |error: io::Error| Refusal::invalid(format!("the upload is no gzip: {error}"));
-    while let Some(mut piece) = pieces.try_next().await.map_err(|_| Refusal::invalid("the upload has broken off"))? {
+    let damaged = |error: io::Error| Refusal::invalid(format!("the upload is not valid gzip: {error}"));
+    while let Some(mut piece) = pieces.try_next().await.map_err(|_| Refusal::invalid("the upload was interrupted"))? {
         if !is_compressed {
             upload.write(&piece).await?;
             continue;
@@ -146,9 +150,10 @@ async fn upload_form(
     let mut written = Vec::new();
     while let Some(mut field) = form.next_field().await.map_err(Refusal::invalid)? {
         if written.len() >= if path.is_some() { 1 } else { MOST_FILES } {
-            return Err(Refusal::invalid("an upload has at most 1,000 files, and only one with a `path`"));
+            return Err(Refusal::invalid("an upload is limited to 1,000 files, or to one file if `path` is set"));
         }
-        let name = path.as_deref().or(field.file_name()).ok_or_else(|| Refusal::invalid("a part has no file name"))?;
+        let name =
+            path.as_deref().or(field.file_name()).ok_or_else(|| Refusal::invalid("a form part has no file name"))?;
         let mut upload = Upload::begin(link, name.to_owned(), metadata.clone()).await?;
         while let Some(piece) = field.chunk().await.map_err(Refusal::invalid)? {
             idle_bytes.store(0, Ordering::Relaxed);
@@ -170,7 +175,7 @@ fn one_at_a_time(
         let is_stuck = idle_bytes.fetch_add(bytes, Ordering::Relaxed) > MOST_IDLE_BYTES;
         async move {
             tokio::task::yield_now().await;
-            if is_stuck { Some(Err(io::Error::other("a part has no end of its header"))) } else { piece }
+            if is_stuck { Some(Err(io::Error::other("the header of a form part is too large"))) } else { piece }
         }
     })
 }

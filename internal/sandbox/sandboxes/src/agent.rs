@@ -34,7 +34,7 @@ pub enum AgentError {
     #[error("{}", .0.text())]
     Failed(Failure),
     /// The connection closed, or the reply is invalid.
-    #[error("the sandbox has ended, or does not answer")]
+    #[error("the sandbox has terminated or is not responding")]
     Broken(#[from] io::Error),
 }
 

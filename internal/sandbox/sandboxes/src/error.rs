@@ -9,46 +9,46 @@ use tokio::task::JoinError;
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Refusal {
     // E2B clients recognize a terminated sandbox by the text "was not found".
-    #[error("the sandbox {:?} was not found; it may have been removed, or has expired", format!("{:.40}", .0))]
+    #[error("the sandbox {:?} was not found; it may have expired or been removed", format!("{:.40}", .0))]
     NotFound(String),
-    #[error("there is no template {:?}; {}", format!("{:.80}", .name), advice_on(.known))]
+    #[error("template {:?} does not exist; {}", format!("{:.80}", .name), advice_on(.known))]
     NoTemplate { name: String, known: Vec<String> },
-    #[error("name one of the templates {}", .0.join(", "))]
+    #[error("specify one of these templates: {}", .0.join(", "))]
     SeveralTemplates(Vec<String>),
-    #[error("the template has changed meanwhile")]
+    #[error("the template changed while the request was in progress")]
     TemplateChanged,
-    #[error("a dry run needs the role deployer")]
+    #[error("a dry run requires the deployer role")]
     DryRunDenied,
-    #[error("{identity} may create sandboxes only for itself; another owner needs the role deployer")]
+    #[error("{identity} may create sandboxes only for itself; specifying another owner requires the deployer role")]
     OtherOwnerDenied { identity: String },
-    #[error("the owner is no name: {rule}")]
+    #[error("invalid owner name: {rule}")]
     InvalidOwner { rule: String },
-    #[error("the {field} of a sandbox may have {} KiB in all", .limit / 1024)]
+    #[error("the {field} of a sandbox must not exceed {} KiB in total", .limit / 1024)]
     TooLarge { field: &'static str, limit: usize },
-    #[error("a variable needs a name without `=`, and has no zero byte")]
+    #[error("an environment variable must have a non-empty name without `=`, and must not contain NUL bytes")]
     InvalidVariable,
     #[error(
-        "the time must be above 0, and a sandbox of this template lives at most {} (`max_ttl`)",
+        "the TTL must be greater than 0, and this template limits a sandbox's lifetime to {} (`max_ttl`)",
         jaco_text::duration(*.longest)
     )]
     InvalidLife { longest: Duration },
-    #[error("{owner} has {live} sandboxes of {template} already; remove one, or raise `max_per_owner`")]
+    #[error("{owner} already has {live} sandboxes from template {template}; remove one, or raise `max_per_owner`")]
     OwnerIsFull { owner: String, live: usize, template: String, limit: usize },
-    #[error("the cluster has {limit} sandboxes already; remove some")]
+    #[error("the cluster has reached its limit of {limit} sandboxes; remove some")]
     ClusterIsFull { limit: usize },
-    #[error("the sandbox {id} has {limit} open requests and commands already")]
+    #[error("sandbox {id} has reached its limit of {limit} open requests and commands")]
     TooManyConnections { id: SandboxId, limit: usize },
-    #[error("a sandbox has only one user")]
+    #[error("cannot run as another user: a sandbox has only one user")]
     OtherUser,
-    #[error("a sandbox offers commands and copies only")]
+    #[error("a sandbox supports only running commands and copying files")]
     OtherAction,
 }
 
 fn advice_on(known: &[String]) -> String {
     if known.is_empty() {
-        "`sandboxes.templates` in jaco.yaml declares one".to_owned()
+        "declare one under `sandboxes.templates` in jaco.yaml".to_owned()
     } else {
-        format!("there are {}", known.join(", "))
+        format!("available templates: {}", known.join(", "))
     }
 }
 
@@ -78,26 +78,26 @@ impl From<Refusal> for UserError {
 /// Why a sandbox, or a container for one, is currently unavailable.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Unavailable {
-    #[error("the sandbox {id} has stopped: {reason}; create another")]
+    #[error("sandbox {id} has stopped: {reason}; create a new one")]
     Stopped { id: SandboxId, reason: String },
-    #[error("the sandbox {0} has ended")]
+    #[error("sandbox {0} has terminated")]
     Ended(SandboxId),
-    #[error("the sandbox {0} is on a node that is starting; try again")]
+    #[error("sandbox {0} is on a node that is still starting; try again")]
     NodeStarts(SandboxId),
-    #[error("the sandbox {0} does not answer")]
+    #[error("sandbox {0} is not responding")]
     SilentAgent(SandboxId),
-    #[error("the sandbox {id} is on {host}, which {state}")]
+    #[error("sandbox {id} is on node {host}, which {state}")]
     SilentNode { id: SandboxId, host: String, state: String },
     /// `reason` combines the errors of all nodes, which are the variants below.
-    #[error("no sandbox of {template} can start: {reason}")]
+    #[error("cannot start a sandbox from template {template}: {reason}")]
     CannotStart { template: String, reason: String },
-    #[error("it has {limit} sandboxes already")]
+    #[error("the node has reached its limit of {limit} sandboxes")]
     NodeIsFull { limit: u32 },
-    #[error("it has only {} of memory left", jaco_types::size_text(*.free_bytes))]
+    #[error("the node has only {} of memory available", jaco_types::size_text(*.free_bytes))]
     ShortOfMemory { free_bytes: u64 },
-    #[error("its container has ended at once: {0}")]
+    #[error("the container exited immediately: {0}")]
     EndedAtOnce(String),
-    #[error("its agent does not answer")]
+    #[error("the sandbox agent is not responding")]
     AgentNeverAnswered,
 }
 
@@ -122,9 +122,9 @@ impl From<Unavailable> for UserError {
 /// Why copying files to or from a sandbox failed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum CopyError {
-    #[error("the sandbox has no directory {0:?}")]
+    #[error("directory {0:?} does not exist in the sandbox")]
     NoDirectory(String),
-    #[error("{0}; there is no room: remove files, or raise `home_size` or `tmp_size` of the template")]
+    #[error("{0}; the sandbox is out of space: remove files, or raise the template's `home_size` or `tmp_size`")]
     NoRoom(String),
     /// The error message from `tar` or the agent.
     #[error("{0}")]
@@ -140,13 +140,13 @@ impl From<CopyError> for UserError {
 /// An internal error in this daemon.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Fault {
-    #[error("the creation of a sandbox has failed")]
+    #[error("failed to create a sandbox")]
     Creation(JoinError),
-    #[error("the start of a sandbox has failed")]
+    #[error("failed to start a sandbox")]
     Start(JoinError),
-    #[error("the token cannot be sealed")]
+    #[error("cannot encrypt the sandbox token")]
     Sealing(String),
-    #[error("the token cannot be opened")]
+    #[error("cannot decrypt the sandbox token")]
     Opening(String),
 }
 

@@ -128,7 +128,7 @@ impl Exec {
             return Ok(0);
         }
         let complaint = String::from_utf8_lossy(&complaint);
-        let text = harmless(complaint.lines().next().unwrap_or("tar has failed"));
+        let text = harmless(complaint.lines().next().unwrap_or("tar failed"));
         let is_full = text.contains("Wrote only") || text.contains("No space left");
         let error = if is_full { CopyError::NoRoom(text) } else { CopyError::Complaint(text) };
         Err(error.into())
@@ -211,7 +211,7 @@ impl Exec {
 /// The kernel gives no reason for a kill, and this is the usual one. The message must fit in 80 columns, because it is
 /// sent as the command's standard error, which clients never wrap.
 fn reason_for_kill(memory_bytes: u64) -> String {
-    format!("The command was killed: processes and files may have filled {} MiB of memory.", memory_bytes >> 20)
+    format!("The command was killed; processes and files may have filled {} MiB of memory.", memory_bytes >> 20)
 }
 
 /// Strips the staging directory, which the user does not know about, from the end of the path in the agent's message.

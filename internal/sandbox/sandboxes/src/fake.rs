@@ -134,7 +134,7 @@ impl Peers for FakeMachine {
         _: &'a Node,
         _: v1::OfferSandboxRequest,
     ) -> BoxFuture<'a, Result<v1::OfferSandboxResponse, UserError>> {
-        Box::pin(async { Err(UserError::new(ErrorCode::Unreachable, "it does not answer")) })
+        Box::pin(async { Err(UserError::new(ErrorCode::Unreachable, "the node is not responding")) })
     }
 }
 

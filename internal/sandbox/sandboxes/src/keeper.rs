@@ -276,7 +276,7 @@ impl Keeper {
         let removed = self.parts.machine.remove(&found).await;
         drop(turn);
         if let Err(error) = removed {
-            tracing::warn!(container = found.container, %error, "the container of a sandbox was not removed");
+            tracing::warn!(container = found.container, %error, "cannot remove a sandbox container");
             sleep(REMOVAL_PAUSE).await;
             self.holdings().held.entry(found.id).and_modify(|held| held.is_going = false);
         } else {
@@ -334,7 +334,7 @@ impl Keeper {
         let view = self.parts.store.view();
         let mut transaction = Transaction::new(Actor::Runtime);
         for record in holdings.lost(&view, self.parts.node, self.parts.clock.now_ms()) {
-            let stopped = Some("its container has ended, for lack of memory or with its node".to_owned());
+            let stopped = Some("its container exited because it ran out of memory or its node went down".to_owned());
             records::put(&mut transaction, &view, Sandbox { stopped, ..record.clone() });
         }
         transaction

@@ -62,7 +62,7 @@ impl Sandboxes {
         loop {
             let mut endings = self.parts.machine.endings();
             if let Err(error) = self.keeper.list().await {
-                tracing::debug!(%error, "the containers of sandboxes are not known");
+                tracing::debug!(%error, "cannot list sandbox containers");
             } else {
                 let follow = async {
                     while let Some(container) = endings.next().await {
@@ -100,7 +100,7 @@ impl Sandboxes {
             };
             for transaction in expiry.into_iter().chain([self.keeper.report()]).filter(|one| !one.is_empty()) {
                 if let Err(error) = commit(store, transaction).await {
-                    tracing::debug!(%error, "the end of sandboxes is not recorded yet");
+                    tracing::debug!(%error, "cannot record terminated sandboxes yet");
                 }
             }
             self.pause(&mut watcher, TICK).await;
@@ -144,7 +144,7 @@ impl Sandboxes {
             tokio::select! {
                 () = is_outdated => {}
                 Err(error) = async { relay::serve(relay::listen(address)?, &self.keeper).await } => {
-                    tracing::warn!(%error, port = SANDBOX_RELAY_PORT, "other nodes cannot reach the sandboxes of this one");
+                    tracing::warn!(%error, port = SANDBOX_RELAY_PORT, "other nodes cannot reach the sandboxes on this node");
                     sleep(SLOW_TICK).await;
                 }
             }

@@ -19,7 +19,7 @@ const COLD_LIMIT: Duration = Duration::from_secs(10);
 /// The total timeout for all attempts to start a container. Clients wait for 30 s.
 const START_LIMIT: Duration = Duration::from_secs(25);
 
-const SLOW: &str = "it is slow, or still pulls the image";
+const SLOW: &str = "the node is slow or is still pulling the image";
 
 impl Sandboxes {
     pub(crate) async fn find_container(
@@ -28,7 +28,7 @@ impl Sandboxes {
         request: &v1::CreateSandboxRequest,
     ) -> Result<(NodeId, SandboxId), UserError> {
         timeout(START_LIMIT, self.ask_nodes(template, request)).await.unwrap_or_else(|_| {
-            let reason = "no node has started one in time; its image may still be on its way";
+            let reason = "no node started one in time; the image pull may still be in progress";
             Err(cannot_start(template, reason).with(PENDING_DETAIL, true))
         })
     }
@@ -41,7 +41,10 @@ impl Sandboxes {
     ) -> Result<(NodeId, SandboxId), UserError> {
         let view = self.parts.store.view();
         if template.is_stopped(&view) {
-            return Err(cannot_start(template, &format!("it is stopped; run `jaco start {}`", template.key())));
+            return Err(cannot_start(
+                template,
+                &format!("the template is stopped; run `jaco start {}`", template.key()),
+            ));
         }
         let question = |is_warm_only| v1::OfferSandboxRequest {
             deployment: template.deployment.to_string(),

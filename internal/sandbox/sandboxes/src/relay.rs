@@ -45,7 +45,7 @@ pub(crate) async fn connect(view: &View, sandbox: &Sandbox) -> Result<Agent, Use
         agent.reply().await.map(|_done| agent)
     };
     match timeout(OPEN_LIMIT, open).await {
-        Ok(Err(AgentError::Broken(_))) | Err(_) => Err(silent("does not answer through the mesh")),
+        Ok(Err(AgentError::Broken(_))) | Err(_) => Err(silent("is not responding through the mesh")),
         Ok(opened) => Ok(opened?),
     }
 }

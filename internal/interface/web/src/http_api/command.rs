@@ -36,9 +36,12 @@ impl Command {
         let names = Vec::from_iter(words);
         let Some((_, expected, form)) = FORMS.into_iter().find(|(known, ..)| *known == verb) else {
             let verbs = FORMS.map(|(verb, ..)| verb).join(", ");
-            return Err(UserError::new(ErrorCode::RouteNotFound, format!("{PREFIX} is followed by one of {verbs}")));
+            return Err(UserError::new(
+                ErrorCode::RouteNotFound,
+                format!("unknown endpoint; {PREFIX} must be followed by one of {verbs}"),
+            ));
         };
-        let misuse = || usage(format!("write it as {expected} {PREFIX}{verb}{form}"));
+        let misuse = || usage(format!("invalid request; use {expected} {PREFIX}{verb}{form}"));
         if *method != expected {
             return Err(misuse().with(ALLOWED_METHODS, &expected));
         }
@@ -106,7 +109,7 @@ fn logs(options: &mut Options) -> Result<v1::LogsRequest, UserError> {
         ..Default::default()
     };
     if follow && search.until_ms.is_some() {
-        return Err(usage("give either follow or until"));
+        return Err(usage("follow and until are mutually exclusive"));
     }
     if search.from_ms.zip(search.until_ms).is_some_and(|(from_ms, until_ms)| until_ms <= from_ms) {
         return Err(usage("until must be later than since, as in since=2h&until=1h"));
@@ -127,7 +130,7 @@ fn source(text: &str) -> Result<i32, UserError> {
         "containers" => Ok(LogSource::Containers.into()),
         "ingress" => Ok(LogSource::Ingress.into()),
         "builds" => Ok(LogSource::Builds.into()),
-        _ => Err(usage("source: write containers, ingress or builds")),
+        _ => Err(usage("source: must be containers, ingress or builds")),
     }
 }
 

@@ -24,8 +24,8 @@ impl Options {
         let mut given: Vec<_> = form_urlencoded::parse(query.as_bytes()).into_owned().collect();
         let body = body.trim_ascii();
         if body.starts_with(b"{") {
-            let object: BTreeMap<String, Value> =
-                serde_json::from_slice(body).map_err(|error| usage(format!("the body is no JSON object: {error}")))?;
+            let object: BTreeMap<String, Value> = serde_json::from_slice(body)
+                .map_err(|error| usage(format!("the request body is not a valid JSON object: {error}")))?;
             let text = |value: &Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
             given.extend(object.into_iter().map(|(name, value)| (name, text(&value))));
         } else {
@@ -49,13 +49,13 @@ impl Options {
         let parsed = match self.all(name).as_slice() {
             [] => return Ok(None),
             [text] => parse(text),
-            [_, _, ..] => Err("give it once".to_owned()),
+            [_, _, ..] => Err("must be specified only once".to_owned()),
         };
         parsed.map(Some).map_err(|advice| usage(format!("{name}: {advice}")).with("field", name))
     }
 
     pub(super) fn number<N: std::str::FromStr>(&mut self, name: &'static str) -> Result<Option<N>, UserError> {
-        self.one(name, |text| text.parse().map_err(|_| format!("write a whole number, not {text:?}")))
+        self.one(name, |text| text.parse().map_err(|_| format!("must be a non-negative integer, not {text:?}")))
     }
 
     /// Consumes a boolean option. A name without a value means true.
@@ -63,7 +63,7 @@ impl Options {
         let parse = |text: &str| match text {
             "" | "true" => Ok(true),
             "false" => Ok(false),
-            _ => Err("write true or false".to_owned()),
+            _ => Err("must be true or false".to_owned()),
         };
         Ok(self.one(name, parse)?.unwrap_or_default())
     }
@@ -72,6 +72,6 @@ impl Options {
     pub(super) fn finish(&self) -> Result<(), UserError> {
         let Some((unknown, _)) = self.given.first() else { return Ok(()) };
         let known = if self.known.is_empty() { "none".to_owned() } else { self.known.join(", ") };
-        Err(usage(format!("{unknown:?} is no option of this request, which has {known}")))
+        Err(usage(format!("unknown option {unknown:?}; supported options for this request: {known}")))
     }
 }

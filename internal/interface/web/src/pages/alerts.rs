@@ -34,7 +34,7 @@ fn render(visitor: &Visitor, list: &v1::AlertList) -> Markup {
     };
     let target = |target: &v1::AlertTarget| {
         let condition =
-            if target.failure.is_empty() { state(Tone::Good, "no failure") } else { state(Tone::Bad, "failing") };
+            if target.failure.is_empty() { state(Tone::Good, "no failures") } else { state(Tone::Bad, "failing") };
         let cells = [text(&target.name), condition, text(&target.service), when(target.added_at_ms, now_ms)];
         Row { cells, remark: (!target.failure.is_empty()).then(|| prose(&target.failure)) }
     };
@@ -42,19 +42,20 @@ fn render(visitor: &Visitor, list: &v1::AlertList) -> Markup {
         h1 { "Alerts" }
         div.card {
             @if list.targets.is_empty() {
-                (empty("Nobody is told when something is wrong. Add Slack, Discord, ntfy, Telegram, mail or a webhook:", "jaco alert add ntfy"))
+                (empty("No alert targets are configured, so nobody is notified of problems. \
+                        Add Slack, Discord, ntfy, Telegram, email or a webhook:", "jaco alert add ntfy"))
             } @else if list.alerts.is_empty() {
-                (empty("No alert is open. A problem becomes one when it lasts.", ""))
+                (empty("No alerts are firing. A problem fires an alert if it persists.", ""))
             } @else {
-                (table(["Alert", "State", "Began", "Sent to", ACTIONS], list.alerts.iter().take(MOST_ROWS).map(alert)))
+                (table(["Alert", "State", "Started", "Sent to", ACTIONS], list.alerts.iter().take(MOST_ROWS).map(alert)))
                 (left_out(list.alerts.len(), MOST_ROWS, "jaco alert list"))
             }
         }
         @if !list.silences.is_empty() {
-            (section("Silences", &table(["Subject", "Ends", "By", ACTIONS], list.silences.iter().map(silence))))
+            (section("Silences", &table(["Subject", "Expires", "Created by", ACTIONS], list.silences.iter().map(silence))))
         }
         @if !list.targets.is_empty() {
-            (section("Targets", &table(["Target", "State", "Kind", "Added"], list.targets.iter().map(target))))
+            (section("Notification targets", &table(["Target", "State", "Type", "Added"], list.targets.iter().map(target))))
         }
     }
 }

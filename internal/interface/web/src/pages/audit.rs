@@ -46,8 +46,8 @@ fn render(kind: &str, events: &[v1::AuditEvent], now_ms: u64) -> Markup {
         header.title {
             h1 { "Audit log" }
             form.joined action="/audit" {
-                select name="type" aria-label="Type of event" {
-                    option value="" { "all events" }
+                select name="type" aria-label="Event type" {
+                    option value="" { "All events" }
                     @for one in types { option value=(one) selected[one == kind] { (one.replace('_', " ")) } }
                 }
                 button { "Show" }
@@ -55,10 +55,11 @@ fn render(kind: &str, events: &[v1::AuditEvent], now_ms: u64) -> Markup {
         }
         div.card {
             @if events.is_empty() {
-                (empty("The log has no such event. It records each change, by an operator or by the cluster itself.", ""))
+                (empty("No matching events. The audit log records every change made by an operator or by the \
+                        cluster itself.", ""))
             } @else {
-                (table(["Event", "When", "By", "Facts"], events.iter().map(row)))
-                @if events.len() == MOST_ROWS { p.more { "Older events: " code { "jaco audit" } } }
+                (table(["Event", "Time", "Identity", "Details"], events.iter().map(row)))
+                @if events.len() == MOST_ROWS { p.more { "To see older events, run " code { "jaco audit" } } }
             }
         }
     }
@@ -67,7 +68,7 @@ fn render(kind: &str, events: &[v1::AuditEvent], now_ms: u64) -> Markup {
 /// Renders the list of recent changes for the overview page.
 pub(super) fn changes(events: &[v1::AuditEvent], now_ms: u64) -> Markup {
     if events.is_empty() {
-        return empty("Nothing has changed yet. Deploys and what happens to nodes are listed here.", "");
+        return empty("No changes yet. Deploys and node events appear here.", "");
     }
     let row = |event: &v1::AuditEvent| {
         let revision = event.payload.get("revision").and_then(|number| number.parse().ok());
@@ -85,5 +86,5 @@ pub(super) fn changes(events: &[v1::AuditEvent], now_ms: u64) -> Markup {
             when(event.ts_ms, now_ms),
         ]
     };
-    table(["Change", "Of", "By", "When"], events.iter().map(row))
+    table(["Change", "Object", "Identity", "Time"], events.iter().map(row))
 }

@@ -12,7 +12,8 @@ const INIT: &str = "jaco backup init s3:https://HOST/BUCKET --login-file login -
 
 pub(super) fn render(visitor: &Visitor, status: Option<&BackupStatus>) -> Markup {
     let Some(status) = status else {
-        let how = "The cluster makes no backups yet. Give it a repository on S3, SFTP or a disk, and it makes one each night:";
+        let how = "Backups are not configured. Set up a repository on S3, SFTP or a disk to back up the cluster \
+                   every night:";
         return html! { h1 { "Backups" } div.card { (empty(how, INIT)) } };
     };
     let tasks = status.tasks.iter().take(MOST_ROWS).map(|one| task(one, visitor.now_ms));
@@ -26,9 +27,9 @@ pub(super) fn render(visitor: &Visitor, status: Option<&BackupStatus>) -> Markup
 
 fn task(task: &backup_status::Task, now_ms: u64) -> Row<4> {
     let name = match task.task.as_str() {
-        "store" => "The cluster's store".to_owned(),
+        "store" => "Cluster state".to_owned(),
         "volumes" => format!("Volumes of {}", task.deployment),
-        "verify" => "Drill".to_owned(),
+        "verify" => "Restore test".to_owned(),
         "prune" => "Prune".to_owned(),
         other => other.to_owned(),
     };
@@ -50,7 +51,7 @@ fn task(task: &backup_status::Task, now_ms: u64) -> Row<4> {
 pub(super) fn volumes(volumes: &[backup_status::Volume], now_ms: u64) -> Markup {
     let row = |volume: &backup_status::Volume| {
         let (backup, size) = match volume.saved_at_ms {
-            _ if volume.is_left_out => (state(Tone::Off, "left out"), nothing()),
+            _ if volume.is_left_out => (state(Tone::Off, "excluded"), nothing()),
             Some(saved_at_ms) => (when(saved_at_ms, now_ms), text(size_text(volume.bytes))),
             None => (html! { a href="/backups" { (state(Tone::Warning, "none")) } }, nothing()),
         };

@@ -59,20 +59,20 @@ fn render(choice: &Choice, deployments: &[v1::Deployment], history: &v1::UsageHi
             div {
                 h1 { "Charts" }
                 p.faint {
-                    "The line is the mean, the area the peak. Times are UTC."
-                    @if !choice.deployment.is_empty() { " A dashed line is a deploy. Click a chart for the logs of that time." }
+                    "Lines show the mean and shaded areas show the peak. Times are in UTC."
+                    @if !choice.deployment.is_empty() { " Dashed lines mark deploys. Click a chart to open the logs for that time." }
                 }
             }
             div.buttons {
                 form.joined action="/charts" {
                     input type="hidden" name="period" value=(choice.period.0);
-                    select name="deployment" aria-label="Of" {
-                        option value="" { "the nodes" }
+                    select name="deployment" aria-label="Nodes or deployment" {
+                        option value="" { "All nodes" }
                         @for one in deployments { option selected[one.name == choice.deployment] { (one.name) } }
                     }
                     button { "Show" }
                 }
-                nav.joined aria-label="Period" {
+                nav.joined aria-label="Time range" {
                     @for (name, _) in periods {
                         a.button href=(link("/charts", &[("deployment", choice.deployment.as_str()), ("period", name)]))
                             aria-current=[(name == choice.period.0).then_some("true")] { (name) }
@@ -80,8 +80,8 @@ fn render(choice: &Choice, deployments: &[v1::Deployment], history: &v1::UsageHi
                 }
             }
         }
-        div { @for (host, reason) in &history.missing { p.notice { "What " (host) " has measured is missing: " (prose(reason)) } } }
-        @if subjects.is_empty() { div.card { (empty("Nothing was measured in this period. Each node takes a sample every 10 seconds.", "")) } }
+        div { @for (host, reason) in &history.missing { p.notice { "Metrics from " (host) " are unavailable: " (prose(reason)) } } }
+        @if subjects.is_empty() { div.card { (empty("No metrics for this time range. Each node takes a sample every 10 seconds.", "")) } }
         @for curves in subjects.iter().take(MOST_SUBJECTS) {
             section {
                 @if let Some(first) = curves.first() { h2 { span.faint { (first.kind) } " " (first.name) } }

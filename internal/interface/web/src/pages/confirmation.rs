@@ -48,12 +48,12 @@ fn render(action: &Action, id: &v1::RequestId, outlook: &Outlook) -> Markup {
             input type="hidden" name=(form::ID_FIELD) value=(form::write_id(id));
             p { (action.effect()) }
             @match outlook.present_replicas {
-                Some(replicas) if action.verb == (Verb::Scale { replicas }) => p.notice { "It has this number already." },
-                Some(replicas) => p { "It has " (counted(replicas as usize, "replica")) " now." },
+                Some(replicas) if action.verb == (Verb::Scale { replicas }) => p.notice { "The service already has this number of replicas." },
+                Some(replicas) => p { "The service currently has " (counted(replicas as usize, "replica")) "." },
                 None => {},
             }
             @for remark in dry_run.iter().flat_map(|dry_run| &dry_run.remarks) { p.notice { (prose(&remark.message)) } }
-            p.faint { "The same as a command:" }
+            p.faint { "Equivalent command:" }
             pre.command { (action.command()) }
             p.buttons {
                 button.primary.disruptive[is_disruptive] { (action.verb.label()) }
@@ -71,14 +71,14 @@ fn render(action: &Action, id: &v1::RequestId, outlook: &Outlook) -> Markup {
 fn consequences(diff: &v1::Diff) -> Markup {
     let (restarts, more) = diff.restarts.split_at(diff.restarts.len().min(MOST_NAMED));
     html! {
-        @if !diff.jobs.is_empty() { p.notice { "These jobs run first: " (diff.jobs.join(", ")) } }
+        @if !diff.jobs.is_empty() { p.notice { "These jobs will run first: " (diff.jobs.join(", ")) } }
         @if !restarts.is_empty() {
             p.notice {
-                "These replicas get a new container: " (restarts.join(", "))
+                "These replicas will be recreated: " (restarts.join(", "))
                 @if !more.is_empty() { ", and " (more.len()) " more" }
             }
         }
-        @for (service, why) in &diff.unplaced { p.notice.bad { "No node takes a replica of " (service) ": " (why) } }
+        @for (service, why) in &diff.unplaced { p.notice.bad { "Cannot schedule a replica of " (service) ": " (why) } }
     }
 }
 
@@ -87,7 +87,7 @@ pub(crate) fn done(action: &Action, remarks: &[v1::Remark]) -> Markup {
     html! {
         h1 { (action.verb.label()) " " (action.target) ": done" }
         div { @for remark in remarks { p.notice { (prose(&remark.message)) } } }
-        p.buttons { a.button href=(action.origin()) { "Go on" } }
+        p.buttons { a.button href=(action.origin()) { "Continue" } }
     }
 }
 

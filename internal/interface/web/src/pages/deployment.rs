@@ -88,15 +88,15 @@ fn render(
         div {
             @if let Some(preview) = &deployment.preview {
                 p.notice {
-                    "This is a preview of " (preview.original) ". It is deleted with its data " (when(preview.expires_at_ms, visitor.now_ms)) "."
-                    @if preview.is_asleep { " A request to one of its URLs wakes it." }
+                    "This is a preview of " (preview.original) ". The preview and its data will be deleted " (when(preview.expires_at_ms, visitor.now_ms)) "."
+                    @if preview.is_asleep { " It is asleep and wakes on a request to one of its URLs." }
                 }
             }
             @if has_own_details { p.notice { (pairs(&deployment.status_details)) } }
             @for one in status.rollouts.iter().filter(is_news) { (rollout(visitor, one, deployment.applied_revision)) }
         }
         @if active.services.iter().any(|service| service.is_template) {
-            p.notice { "This deployment has templates of " a href="/sandboxes" { "sandboxes" } "." }
+            p.notice { "This deployment defines templates for " a href="/sandboxes" { "sandboxes" } "." }
         }
         @if !services.is_empty() {
             section {
@@ -125,11 +125,11 @@ fn rollout(visitor: &Visitor, rollout: &v1::Rollout, active: u64) -> Markup {
             header.title {
                 div {
                     h2 { "Rollout of " (rollout.service) " to revision " (rollout.target_revision) }
-                    p.facts { (state(tone, &rollout.state)) span.faint { (rollout.step) " of " (rollout.total) " replicas done" } }
+                    p.facts { (state(tone, &rollout.state)) span.faint { (rollout.step) " of " (rollout.total) " replicas updated" } }
                 }
                 p.buttons { @for verb in verbs { (verb.on(&target).button(visitor)) } }
             }
-            @if is_under_way(rollout) { progress value=(rollout.step) max=(rollout.total.max(1)) aria-label="Replicas done" {} }
+            @if is_under_way(rollout) { progress value=(rollout.step) max=(rollout.total.max(1)) aria-label="Replicas updated" {} }
             @for sentence in [&rollout.reason, &rollout.warning] { @if !sentence.is_empty() { p { (prose(sentence)) } } }
             (outputs(&rollout.details))
         }
@@ -165,7 +165,7 @@ fn service(
                         (state(tone, word))
                         span.faint {
                             (tally) " · " (service.image)
-                            @if let Some(scaled) = scaled { " · scales itself from " (scaled.min) " to " (scaled.max) }
+                            @if let Some(scaled) = scaled { " · autoscales from " (scaled.min) " to " (scaled.max) }
                             @for port in own.first().map_or(&[][..], |replica| &replica.ports) { " · port " (port.replace("->", " → ")) }
                         }
                     }
@@ -178,7 +178,7 @@ fn service(
                             button aria-label={ "Scale " (target) } { "Scale" }
                         }
                     }
-                    a.button href=(address::logs(&deployment.name, &service.name)) aria-label={ "Logs of " (target) } { "Logs" }
+                    a.button href=(address::logs(&deployment.name, &service.name)) aria-label={ "Logs for " (target) } { "Logs" }
                     @if service.is_stopped {
                         (Verb::Start.on(&target).button(visitor))
                     } @else {
@@ -203,9 +203,9 @@ fn jobs(visitor: &Visitor, jobs: &[v1::Job]) -> Markup {
             };
             html! { (state(tone, &run.state)) " " span.faint { (when(run.created_at_ms, visitor.now_ms)) } }
         });
-        let occasion = if job.pre_deploy { "before a rollout" } else { "by hand" };
+        let occasion = if job.pre_deploy { "before each rollout" } else { "on demand" };
         let buttons = html! {
-            a.button href=(address::logs(&job.deployment, &job.name)) aria-label={ "Logs of " (job.name) } { "Logs" }
+            a.button href=(address::logs(&job.deployment, &job.name)) aria-label={ "Logs for " (job.name) } { "Logs" }
             (Verb::RunJob.on(format!("{}/{}", job.deployment, job.name)).button(visitor))
         };
         let cells = [
@@ -217,5 +217,5 @@ fn jobs(visitor: &Visitor, jobs: &[v1::Job]) -> Markup {
         ];
         Row { cells, remark: last.filter(|run| !run.reason.is_empty()).map(|run| prose(&run.reason)) }
     };
-    table(["Job", "Runs", "Last run", "Next run", ACTIONS], jobs.iter().map(row))
+    table(["Job", "Schedule", "Last run", "Next run", ACTIONS], jobs.iter().map(row))
 }

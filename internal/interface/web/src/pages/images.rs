@@ -26,27 +26,28 @@ fn render(listed: &v1::ListImagesResponse) -> Markup {
         h1 { "Images" }
         div.card {
             @if listed.images.is_empty() {
-                (empty("The cluster keeps no image yet. It keeps those that an apply pulls or builds, and those that you send:", "jaco push IMAGE"))
+                (empty("No images yet. The cluster stores the images that an apply pulls or \
+                        builds, and the images that you push:", "jaco push IMAGE"))
             } @else {
-                (table(["Image", "State", "Used by", "Copies on"], listed.images.iter().take(MOST_ROWS).map(image)))
+                (table(["Image", "State", "Used by", "Stored on"], listed.images.iter().take(MOST_ROWS).map(image)))
                 (left_out(listed.images.len(), MOST_ROWS, "jaco image list"))
             }
         }
         @if !listed.nodes.is_empty() {
-            (section("Image store", &table(["Node", "Stored", "Free"], stores.into_iter().map(store))))
+            (section("Image store", &table(["Node", "Used", "Free"], stores.into_iter().map(store))))
         }
     }
 }
 
 fn image(image: &v1::ClusterImage) -> Row<4> {
     let (tone, word) = if !image.moved_to.is_empty() {
-        (Tone::Busy, "a newer one exists")
+        (Tone::Busy, "update available")
     } else if image.users.iter().any(|user| user.is_active) {
         (Tone::Good, "in use")
     } else if image.users.is_empty() {
         (Tone::Off, "unused")
     } else {
-        (Tone::Off, "kept for a rollback")
+        (Tone::Off, "kept for rollback")
     };
     let cells = [
         html! { span.name { (image.image) } " " span.faint title=(image.digest) { (image.digest.get(7..19).unwrap_or_default()) } },

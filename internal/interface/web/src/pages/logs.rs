@@ -88,11 +88,10 @@ impl Search {
         let first = deployments.first().map(|deployment| &deployment.name);
         let chosen = if self.deployment.is_empty() { first } else { Some(&self.deployment) };
         let Some(name) = chosen else {
-            let how =
-                empty("No container has printed anything yet. Run this in a folder with a compose file:", "jaco apply");
+            let how = empty("No logs yet. To deploy, run this in a directory with a compose file:", "jaco apply");
             return Ok((Sequel::AnotherTry, html! { h1 { "Logs" } div.card { (how) } }));
         };
-        let late = || UserError::new(ErrorCode::WaitTimeout, "the search has taken too long; shorten its period");
+        let late = || UserError::new(ErrorCode::WaitTimeout, "the search timed out; use a shorter time range");
         let read = deadline().limit(self.read_stored(visit, name, follow)).await.unwrap_or_else(|| Err(late()));
         // Show a search error next to the form.
         let (sequel, result) = match read {
@@ -118,7 +117,7 @@ impl Search {
             parsed.map_err(|advice| UserError::new(ErrorCode::Usage, format!("{field}: {advice}")))
         };
         let search = v1::LogSearch {
-            from_ms: time("From", &self.since)?,
+            from_ms: time("Since", &self.since)?,
             until_ms: time("Until", &self.until)?,
             text: self.text.clone(),
             is_expression: self.is_expression && !self.text.is_empty(),
@@ -149,9 +148,9 @@ impl Search {
                 }
                 label { "Service" input name="service" value=(self.service) placeholder="all" list="services" autocomplete="off"; }
                 datalist #services { @for service in chosen.iter().flat_map(|chosen| &chosen.services) { option value=(service) {} } }
-                label.wide { "Text" input type="search" name="text" value=(self.text) placeholder="in any case"; }
-                label { "From" input name="since" value=(self.since) placeholder="2h, or a time"; }
-                label { "Until" input name="until" value=(self.until) placeholder="now, and live"; }
+                label.wide { "Text" input type="search" name="text" value=(self.text) placeholder="case-insensitive"; }
+                label { "Since" input name="since" value=(self.since) placeholder="2h or a timestamp"; }
+                label { "Until" input name="until" value=(self.until) placeholder="now (live)"; }
                 label.check { input type="checkbox" name="regex" checked[self.is_expression]; "Regex" }
                 button.primary { "Search" }
             }
@@ -171,10 +170,10 @@ impl Search {
             div { @for warning in &found.warnings { p.notice { (prose(warning)) } } }
             // The box lays out its only child from the bottom, so it starts scrolled to the last line without
             // JavaScript.
-            div.card.log tabindex="0" role="region" aria-label="Lines" {
+            div.card.log tabindex="0" role="region" aria-label="Log lines" {
                 div {
-                    @if let Some(earlier) = earlier { p.more { a href=(earlier) { "Earlier lines" } } }
-                    ol #lines data-empty="No line matches. Times are UTC." { (lines(found)) }
+                    @if let Some(earlier) = earlier { p.more { a href=(earlier) { "Show earlier lines" } } }
+                    ol #lines data-empty="No matching log lines. Times are in UTC." { (lines(found)) }
                 }
             }
         }
@@ -214,14 +213,14 @@ impl Following {
                 self.0.next().now_or_never()
             };
             let Some(next) = next else { break };
-            found.take(next?.ok_or_else(|| UserError::new(ErrorCode::Unreachable, "the logs have ended"))?);
+            found.take(next?.ok_or_else(|| UserError::new(ErrorCode::Unreachable, "the log stream ended"))?);
         }
         if found.lines.is_empty() && found.warnings.is_empty() {
             return Ok(None);
         }
         Ok(Some(html! {
             @for warning in &found.warnings { li.gap { (warning) } }
-            @if found.dropped > 0 { li.gap { (found.dropped) " lines came too fast to be shown; a search finds them." } }
+            @if found.dropped > 0 { li.gap { (found.dropped) " lines were skipped because they arrived too quickly. Use a search to see them." } }
             (lines(&found))
         }))
     }

@@ -17,7 +17,9 @@ pub(super) fn render(visitor: &Visitor, status: &v1::StatusResponse) -> Markup {
         header.title { h1 { "Nodes" } p.buttons { a.button href="/charts" { "Charts" } } }
         div.card { (list(visitor, status, true)) }
         @if visitor.cluster.nodes.len() == 1 {
-            div.card { (empty("With three nodes, the cluster outlasts the death of one. This prints what to run on a new server:", "jaco node issue-join-token")) }
+            div.card { (empty("A cluster with three nodes tolerates the failure of \
+                               one. To add a node, run this command, which prints \
+                               the command for the new server:", "jaco node issue-join-token")) }
         }
     }
 }
@@ -50,7 +52,7 @@ pub(super) fn list(visitor: &Visitor, status: &v1::StatusResponse, with_buttons:
             html! { span.name { (node.hostname) } },
             // Only a leader can detect that a node is down.
             if visitor.cut_off_for.is_some() && tone == Tone::Good {
-                state(Tone::Off, "not known")
+                state(Tone::Off, "unknown")
             } else {
                 state(tone, condition.as_str())
             },

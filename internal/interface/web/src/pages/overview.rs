@@ -49,13 +49,13 @@ fn render(visitor: &Visitor, status: &v1::StatusResponse, changes: &[v1::AuditEv
                     span { (counted(status.deployments.len(), "deployment")) " ·" } " " span { (tally) " replicas running ·" } " "
                 }
                 span { (ready) " of " (counted(all_nodes.len(), "node")) " ready" }
-                @if visitor.cut_off_for.is_some() { ", when this node last had a majority" }
+                @if visitor.cut_off_for.is_some() { " (as of when this node last had a quorum)" }
             }
         }
         (problems::render(&causes, "", visitor.now_ms))
         (section("Deployments", &deployments(status)))
         (section("Nodes", &nodes::list(visitor, status, false)))
-        (section("Last changes", &audit::changes(changes, visitor.now_ms)))
+        (section("Recent changes", &audit::changes(changes, visitor.now_ms)))
     }
 }
 
@@ -66,16 +66,16 @@ fn headline(causes: &[problems::Cause<'_>], tally: Tally, nodes: &[v1::NodeInfo]
             (if first.problem.is_critical { Tone::Bad } else { Tone::Warning }, counted(causes.len(), "problem"))
         }
         // A failure that just started is not a problem yet, but the cluster is not healthy either.
-        None if silent > 0 => (Tone::Warning, format!("No answer from {}", counted(silent, "node"))),
+        None if silent > 0 => (Tone::Warning, format!("No response from {}", counted(silent, "node"))),
         None if tally.failing > 0 => (Tone::Warning, format!("{} failing", counted(tally.failing, "replica"))),
         None if tally.running < tally.wanted => (Tone::Busy, "Replicas are starting".to_owned()),
-        None => (Tone::Good, "All is well".to_owned()),
+        None => (Tone::Good, "The cluster is healthy".to_owned()),
     }
 }
 
 fn deployments(status: &v1::StatusResponse) -> Markup {
     if status.deployments.is_empty() {
-        return empty("Nothing is deployed yet. Run this in a folder with a compose file:", "jaco apply");
+        return empty("No deployments yet. To deploy, run this in a directory with a compose file:", "jaco apply");
     }
     let mut replicas: BTreeMap<&str, Vec<&v1::Replica>> = BTreeMap::new();
     for replica in &status.replicas {

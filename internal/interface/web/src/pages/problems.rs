@@ -38,13 +38,13 @@ pub(super) fn render(causes: &[Cause<'_>], shown_deployment: &str, now_ms: u64) 
             @for Cause { problem, effects } in causes.iter().take(MOST_CAUSES) {
                 @let (tone, severity) = if problem.is_critical { (Tone::Bad, "critical") } else { (Tone::Warning, "warning") };
                 article class={ "problem " (tone.class()) } {
-                    p.facts { (state(tone, severity)) @if problem.since_ms.is_some() { span.faint { "began " (when(problem.since_ms, now_ms)) } } }
+                    p.facts { (state(tone, severity)) @if problem.since_ms.is_some() { span.faint { "started " (when(problem.since_ms, now_ms)) } } }
                     h2 { (prose(&problem.what)) }
                     @if !effects.is_empty() {
-                        ul { @for effect in effects.iter().take(MOST_EFFECTS) { li { "So " (prose(&effect.what)) } } }
+                        ul { @for effect in effects.iter().take(MOST_EFFECTS) { li { "Symptom: " (prose(&effect.what)) } } }
                         (left_out(effects.len(), MOST_EFFECTS, "jaco status"))
                     }
-                    p { strong { "What to do: " } (prose(&problem.advice)) }
+                    p { strong { "Suggested fix: " } (prose(&problem.advice)) }
                     p.buttons { (links(problem, shown_deployment)) }
                 }
             }
@@ -56,7 +56,7 @@ pub(super) fn render(causes: &[Cause<'_>], shown_deployment: &str, now_ms: u64) 
 fn links(problem: &Problem, shown_deployment: &str) -> Markup {
     let section = match problem.kind.as_str() {
         "no_majority" | "node_down" | "node_impaired" | "node_flapping" => Some(("/nodes", "Nodes")),
-        "disk_full" => Some(("/charts", "Charts of the nodes")),
+        "disk_full" => Some(("/charts", "Node charts")),
         "certificate" => Some(("/routes", "Routes")),
         "backup" => Some(("/backups", "Backups")),
         "alert_target" => Some(("/alerts", "Alerts")),

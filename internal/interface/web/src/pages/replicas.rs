@@ -71,7 +71,7 @@ pub(super) fn render(mut replicas: Vec<&v1::Replica>, command: &str, now_ms: u64
             Urgency::Running => Tone::Good,
             Urgency::Going => Tone::Off,
         };
-        let word = if replica.on_trial && tone == Tone::Good { "on trial" } else { state_of(replica).as_str() };
+        let word = if replica.on_trial && tone == Tone::Good { "verifying" } else { state_of(replica).as_str() };
         let cells = [
             text(&replica.id),
             state(tone, word),
@@ -94,21 +94,21 @@ pub(super) fn render(mut replicas: Vec<&v1::Replica>, command: &str, now_ms: u64
 fn remark(replica: &v1::Replica, with_outputs: bool, now_ms: u64) -> Option<Markup> {
     if let Some(reason) = replica.message.as_ref().or(replica.details.get("reason")).or(replica.code.as_ref()) {
         return Some(html! {
-            p { strong { "Why: " } (prose(reason)) @if let Some(code) = replica.details.get("exit_code") { " (exit code " (code) ")" } }
+            p { strong { "Reason: " } (prose(reason)) @if let Some(code) = replica.details.get("exit_code") { " (exit code " (code) ")" } }
             @if with_outputs { (outputs(&replica.details)) }
         });
     }
     if let Some(pull) = &replica.pull {
         return Some(
-            html! { p { "It has pulled " (size_text(pull.bytes_done)) " of " (size_text(pull.bytes_total)) "." } },
+            html! { p { "Pulling the image: " (size_text(pull.bytes_done)) " of " (size_text(pull.bytes_total)) "." } },
         );
     }
     let ending = replica.last_ending.as_ref()?;
     let at = when(ending.at_ms, now_ms);
     let how = match ending.exit_code {
-        _ if ending.out_of_memory => html! { "It was killed for memory " (at) "." },
-        Some(code) => html! { "It ended " (at) ", with exit code " (code) "." },
-        None => html! { "It failed its health check " (at) "." },
+        _ if ending.out_of_memory => html! { "OOM-killed " (at) "." },
+        Some(code) => html! { "Exited " (at) " with code " (code) "." },
+        None => html! { "Failed its health check " (at) "." },
     };
     Some(html! { p.faint { (how) } })
 }

@@ -21,7 +21,7 @@ pub(super) fn list(visitor: &Visitor, history: &v1::HistoryResponse) -> Markup {
             html! { @if !revision.active { (Verb::Rollback { to: number }.on(&history.deployment).button(visitor)) } },
         ]
     };
-    table(["Revision", "Result", "Change", "By", "When", ACTIONS], history.revisions.iter().map(row))
+    table(["Revision", "Result", "Change", "Identity", "Time", ACTIONS], history.revisions.iter().map(row))
 }
 
 fn result(revision: &v1::Revision) -> Markup {
@@ -58,16 +58,16 @@ fn render(visitor: &Visitor, name: &str, revision: &v1::Revision, compared: Opti
             p.buttons { @if !revision.active { (Verb::Rollback { to: revision.revision }.on(name).button(visitor)) } }
         }
         @if let Some((number, diff)) = compared {
-            (section(&format!("Differences from revision {number}"), &changes(diff)))
+            (section(&format!("Changes from revision {number}"), &changes(diff)))
         } @else {
-            div.card { (empty("This is the oldest stored revision, so there is none to compare it with.", "")) }
+            div.card { (empty("This is the oldest stored revision, so there is nothing to compare it with.", "")) }
         }
     }
 }
 
 pub(super) fn changes(diff: &v1::Diff) -> Markup {
     if diff.adds.is_empty() && diff.updates.is_empty() && diff.removes.is_empty() {
-        return empty("No setting differs.", "");
+        return empty("No configuration changes.", "");
     }
     let object = |kind: &str, name: &str| html! { span.faint { (kind) } " " (name) };
     let whole = |word: &'static str| {
@@ -81,6 +81,6 @@ pub(super) fn changes(diff: &v1::Diff) -> Markup {
             update.new.as_ref().map_or_else(nothing, |new| html! { ins { (new) } }),
         ]
     });
-    let rows = diff.adds.iter().map(whole("is new")).chain(updates).chain(diff.removes.iter().map(whole("is removed")));
-    table(["Of", "Change", "Before", "After"], rows)
+    let rows = diff.adds.iter().map(whole("added")).chain(updates).chain(diff.removes.iter().map(whole("removed")));
+    table(["Object", "Change", "Before", "After"], rows)
 }

@@ -21,7 +21,7 @@ fn render(visitor: &Visitor, routes: &[v1::Route], all: &[v1::Certificate]) -> M
         h1 { "Routes" }
         div.card {
             @if routes.is_empty() {
-                (empty("No domain leads to a service yet. Add this to jaco.yaml, and apply:", EXAMPLE))
+                (empty("No routes yet. To route a domain to a service, add this to jaco.yaml and apply it:", EXAMPLE))
             } @else {
                 (list(routes))
             }
@@ -44,7 +44,7 @@ pub(super) fn list(routes: &[v1::Route]) -> Markup {
         if route.is_for_sandboxes {
             return [
                 url(route),
-                html! { a href="/sandboxes" { "the sandboxes of " (route.deployment) } },
+                html! { a href="/sandboxes" { "sandboxes of " (route.deployment) } },
                 crate::parts::nothing(),
                 text(&route.tls),
             ];
@@ -70,7 +70,10 @@ pub(super) fn list(routes: &[v1::Route]) -> Markup {
 
 fn certificates(all: &[v1::Certificate], now_ms: u64) -> Markup {
     if all.is_empty() {
-        return empty("There are none yet. A route gets its certificate by itself, unless it has `tls: off`.", "");
+        return empty(
+            "No certificates yet. A certificate is issued automatically for each route that does not set `tls: off`.",
+            "",
+        );
     }
     let row = |certificate: &v1::Certificate| {
         let tone = match certificate.last_result.as_str() {
@@ -89,7 +92,7 @@ fn certificates(all: &[v1::Certificate], now_ms: u64) -> Markup {
         Row { cells, remark: certificate.message.as_deref().or(certificate.warning.as_deref()).map(prose) }
     };
     html! {
-        (table(["Domain", "State", "Issuer", "Ends"], all.iter().take(MOST_ROWS).map(row)))
+        (table(["Domain", "State", "Issuer", "Expires"], all.iter().take(MOST_ROWS).map(row)))
         (left_out(all.len(), MOST_ROWS, "jaco certificate list"))
     }
 }

@@ -23,16 +23,17 @@ fn render(listed: &v1::SandboxList, now_ms: u64) -> Markup {
         h1 { "Sandboxes" }
         div.card {
             @if listed.templates.is_empty() && listed.sandboxes.is_empty() {
-                (empty("A sandbox is a short-lived container for one user. Declare a template in `jaco.yaml`, and apply it:", "sandboxes: {templates: {base: {image: python:3.13}}}"))
+                (empty("A sandbox is a short-lived container for one user. Define a template \
+                     in `jaco.yaml` and apply it:", "sandboxes: {templates: {base: {image: python:3.13}}}"))
             } @else if listed.sandboxes.is_empty() {
-                (empty("No sandbox runs. Start one:", "jaco sandbox create"))
+                (empty("No sandboxes are running. To create one, run:", "jaco sandbox create"))
             } @else {
-                (table(["Sandbox", "State", "Template", "Owner", "Node", "Ends"], rows))
+                (table(["Sandbox", "State", "Template", "Owner", "Node", "Expires"], rows))
                 (left_out(listed.sandboxes.len(), MOST_ROWS, "jaco sandbox list"))
             }
         }
         @if !listed.templates.is_empty() {
-            (section("Templates", &table(["Template", "Image", "Runtime", "Egress", "Limits", "Pool", "Per owner"], listed.templates.iter().map(template))))
+            (section("Templates", &table(["Template", "Image", "Runtime", "Egress", "Limits", "Pool size", "Max per owner"], listed.templates.iter().map(template))))
         }
     }
 }

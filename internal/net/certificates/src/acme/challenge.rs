@@ -44,14 +44,16 @@ impl OpenAccount<'_> {
 
     async fn validate_dns_persist01(&self, order: &mut Order, base: &str) -> Result<(), Failure> {
         let Some(ca) = self.https.notes().issuer_domain.clone() else {
-            let text = "a wildcard needs a proof in DNS, and this CA does not offer DNS-PERSIST-01, or only a later draft of it; \
-                        set `acme_dns_hook` in jacod.yaml on every node, or use `jaco certificate add`";
+            let text = "a wildcard domain requires DNS validation, and this CA does not offer DNS-PERSIST-01 or \
+                        offers only a later draft; set `acme_dns_hook` in jacod.yaml on every node, or use `jaco \
+                        certificate add`";
             return Err(Failure::new(FailureClass::DnsSetup, text));
         };
         match ask_to_validate(order, ChallengeType::Unknown("dns-persist-01".to_owned())).await {
             Err(failure) if failure.class == FailureClass::Validation => {
                 let advice = format!(
-                    "set this record once, then run `jaco certificate retry '*.{base}'`: `_validation-persist.{base}. TXT \"{ca}; accounturi={}; policy=wildcard\"`",
+                    "create this DNS record once, then run `jaco certificate retry '*.{base}'`: \
+                     `_validation-persist.{base}. TXT \"{ca}; accounturi={}; policy=wildcard\"`",
                     self.account.id()
                 );
                 Err(Failure { class: FailureClass::DnsSetup, ..failure.with_advice(&advice) })
@@ -68,17 +70,17 @@ async fn validate_dns01(order: &mut Order, base: &str, hook: &DnsHook) -> Result
         Ok(()) => ask_to_validate(order, ChallengeType::Dns01).await,
         Err(error) => Err(Failure::new(
             FailureClass::DnsSetup,
-            &format!("acme_dns_hook has failed: {error}; its output is in the journal of the leader"),
+            &format!("acme_dns_hook failed: {error}; see its output in the leader's journal"),
         )),
     };
     if let Err(error) = hook.run("cleanup", &name, &value).await {
-        tracing::warn!(name, %error, "acme_dns_hook has not removed its record");
+        tracing::warn!(name, %error, "acme_dns_hook failed to remove its DNS record");
     }
     result
 }
 
 fn not_offered(kind: &ChallengeType) -> Failure {
-    Failure::new(FailureClass::Protocol, &format!("the CA does not offer the challenge {kind:?}"))
+    Failure::new(FailureClass::Protocol, &format!("the CA does not offer the {kind:?} challenge"))
 }
 
 /// Returns the key authorization for a challenge. An order contains one name, and therefore one authorization.
@@ -113,5 +115,5 @@ async fn await_validation(order: &mut Order) -> Result<(), Failure> {
         return Err(instant_acme::Error::Api(problem).into());
     }
     polled?;
-    Err(Failure::new(FailureClass::Validation, "the CA has refused the order without a reason"))
+    Err(Failure::new(FailureClass::Validation, "the CA rejected the order without giving a reason"))
 }

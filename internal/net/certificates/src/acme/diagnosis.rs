@@ -29,8 +29,8 @@ pub(crate) async fn missing_name(surroundings: &dyn Surroundings, domain: &Domai
         return None;
     }
     let is_missing = resolve(surroundings, domain).await.is_err_and(|error| error.kind() == io::ErrorKind::NotFound);
-    let text =
-        "the name does not exist in DNS; add an A record with the address of a node, and the order follows by itself";
+    let text = "the domain does not exist in DNS; add an A record that points to a node, and the certificate is \
+                ordered automatically";
     is_missing.then(|| Failure::new(FailureClass::NameNotFound, text))
 }
 
@@ -39,17 +39,20 @@ pub(crate) async fn missing_name(surroundings: &dyn Surroundings, domain: &Domai
 pub(super) async fn explain(surroundings: &dyn Surroundings, domain: &Domain, key_authorization: &str) -> String {
     let addresses = match resolve(surroundings, domain).await {
         Ok(addresses) => addresses,
-        Err(error) => return format!("from inside, the name cannot be looked up ({error}): check its DNS records"),
+        Err(error) => {
+            return format!("cannot resolve the domain from inside the cluster ({error}); check its DNS records");
+        }
     };
     for address in addresses.into_iter().take(MAX_ADDRESSES) {
         let finding = match timeout(TIMEOUT, serves(address, domain, key_authorization)).await {
             Ok(Ok(true)) => continue,
-            Ok(Ok(false)) => "where another server answers: correct the DNS record",
-            Ok(Err(_)) | Err(_) => "where port 80 does not answer: correct the DNS record, or open the port",
+            Ok(Ok(false)) => "where a different server responds; fix the DNS record",
+            Ok(Err(_)) | Err(_) => "where port 80 does not respond; fix the DNS record or open the port",
         };
-        return format!("from inside, the name points to {}, {finding}", address.ip());
+        return format!("from inside the cluster, the domain resolves to {}, {finding}", address.ip());
     }
-    "from inside, the name leads to this cluster: check the public DNS, and that port 80 is open to the internet"
+    "from inside the cluster, the domain resolves to this cluster; check the public DNS records, and that port 80 \
+     is open to the internet"
         .to_owned()
 }
 

@@ -54,17 +54,18 @@ impl Failure {
 
     fn of_problem(problem: &Problem) -> Self {
         let kind = problem.r#type.as_deref().and_then(|urn| urn.rsplit(':').next()).unwrap_or_default();
-        let said = |class| Failure::new(class, &format!("the CA says: {}", problem.detail.as_deref().unwrap_or(kind)));
+        let said =
+            |class| Failure::new(class, &format!("the CA reports: {}", problem.detail.as_deref().unwrap_or(kind)));
         match kind {
             "connection" | "dns" | "incorrectResponse" | "tls" | "unauthorized" => said(FailureClass::Validation),
             "caa" => said(FailureClass::Caa)
-                .with_advice("add a CAA record for this CA, or choose another with `jaco cluster set acme_ca=URL`"),
+                .with_advice("add a CAA record for this CA, or choose another CA with `jaco cluster set acme_ca=URL`"),
             "rateLimited" if problem.detail.as_deref().is_some_and(|detail| detail.contains("unpause")) => {
                 said(FailureClass::RateLimited)
-                    .with_advice("waiting does not help: open the CA's link, then run `jaco certificate retry`")
+                    .with_advice("waiting will not help; open the CA's link, then run `jaco certificate retry`")
             }
             "rateLimited" => {
-                said(FailureClass::RateLimited).with_advice("the order is made again when the limit allows it")
+                said(FailureClass::RateLimited).with_advice("the order is retried when the rate limit allows it")
             }
             "badNonce" | "serverInternal" => Failure { remedy: Remedy::TryAgain, ..said(FailureClass::CaUnreachable) },
             "accountDoesNotExist" => Failure { remedy: Remedy::NewAccount, ..said(FailureClass::Protocol) },
@@ -83,18 +84,19 @@ impl From<Error> for Failure {
                 retry_after: until.map(|until| {
                     until.saturating_duration_since(std::time::Instant::now()).min(super::https::LONGEST_WAIT)
                 }),
-                ..Failure::new(FailureClass::CaUnreachable, "the CA has not finished the order in time")
+                ..Failure::new(FailureClass::CaUnreachable, "timed out waiting for the CA to complete the order")
             },
             Error::Other(error) if error.is::<std::io::Error>() => {
                 let failure = Failure::new(FailureClass::CaUnreachable, &error.to_string());
                 Failure {
                     remedy: Remedy::TryAgain,
                     ..failure.with_advice(
-                        "check the leader's way out, and acme_ca and acme_ca_root in `jaco cluster settings`",
+                        "check the leader's outbound connectivity, and acme_ca and acme_ca_root in `jaco cluster \
+                         settings`",
                     )
                 }
             }
-            other => Failure::new(FailureClass::Protocol, &format!("the CA's answer is not understood: {other}")),
+            other => Failure::new(FailureClass::Protocol, &format!("invalid response from the CA: {other}")),
         }
     }
 }

@@ -49,5 +49,5 @@ fn spawn_without_capabilities(mut command: Command) -> io::Result<Child> {
         set_capabilities(None, CapabilitySets { effective: none, permitted: none, inheritable: none })?;
         command.spawn()
     })?;
-    thread.join().map_err(|_| io::Error::other("the thread that starts the hook has panicked"))?
+    thread.join().map_err(|_| io::Error::other("the thread that starts the hook panicked"))?
 }

@@ -76,7 +76,7 @@ impl Https {
         }
         if parts.status.is_server_error() {
             return Err(io::Error::other(format!(
-                "it answers {} {}",
+                "it responded with {} {}",
                 parts.status,
                 json["detail"].as_str().unwrap_or_default()
             )));
@@ -92,7 +92,7 @@ impl HttpClient for Https {
         Box::pin(async move {
             let answer = within(REQUEST_TIMEOUT, https.send(request)).await;
             answer.map_err(|error| {
-                Error::Other(io::Error::other(format!("the CA at {host} cannot be reached: {error}")).into())
+                Error::Other(io::Error::other(format!("cannot reach the CA at {host}: {error}")).into())
             })
         })
     }

@@ -80,11 +80,11 @@ impl OpenAccount<'_> {
         let certificate = WebCertificate { chain: order.poll_certificate(&POLLING).await?, key };
         let problem = match certificate.check() {
             Err(error) => error.to_string(),
-            Ok(facts) if !facts.domains.contains(domain) => "it is for another name".to_owned(),
-            Ok(facts) if facts.not_after_ms <= facts.not_before_ms => "it is never valid".to_owned(),
+            Ok(facts) if !facts.domains.contains(domain) => "it was issued for a different name".to_owned(),
+            Ok(facts) if facts.not_after_ms <= facts.not_before_ms => "its validity period is empty".to_owned(),
             Ok(_) => return Ok(certificate),
         };
-        Err(Failure::new(FailureClass::Protocol, &format!("the CA's certificate cannot be used: {problem}")).into())
+        Err(Failure::new(FailureClass::Protocol, &format!("cannot use the certificate from the CA: {problem}")).into())
     }
 
     /// Returns the stored order, if the CA still knows it and it can still succeed.
@@ -117,7 +117,7 @@ impl OpenAccount<'_> {
         if is_new_domain && let Some(end_ms) = paused_until {
             let failure = Failure::new(
                 FailureClass::RateLimited,
-                "the account has made many orders within three hours; this one waits its turn",
+                "the ACME account has placed too many orders in the last three hours; this order is delayed",
             );
             return Err(Failure { retry_after: Some(Duration::from_millis(end_ms - now_ms)), ..failure }.into());
         }

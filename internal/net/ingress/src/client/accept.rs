@@ -68,7 +68,7 @@ async fn accept(worker: &Arc<Worker>, scheme: Scheme, listener: &TcpListener) {
             Err(error) if matches!(error.kind(), io::ErrorKind::ConnectionAborted | io::ErrorKind::ConnectionReset) => {
             }
             Err(error) => {
-                tracing::warn!(%error, "the ingress cannot accept a connection");
+                tracing::warn!(%error, "the ingress failed to accept a connection");
                 tokio::time::sleep(ACCEPT_BACKOFF).await;
             }
         }
@@ -100,7 +100,7 @@ fn admit(worker: &Arc<Worker>, scheme: Scheme, stream: TcpStream, client: Socket
     let serving = Arc::clone(worker);
     worker.clients.spawn(async move {
         if let Err(error) = connection::serve(serving, stream, remote).await {
-            tracing::debug!(%client, %error, "client connection ended");
+            tracing::debug!(%client, %error, "client connection closed");
         }
     });
 }

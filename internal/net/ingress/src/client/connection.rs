@@ -96,7 +96,7 @@ async fn serve_http(
 async fn while_opening<T>(worker: &Worker, step: impl Future<Output = T>) -> io::Result<T> {
     tokio::select! {
         done = tokio::time::timeout(worker.shared.limits.header_timeout, step) => Ok(done?),
-        () = grace_is_over(worker) => Err(io::Error::other("the ingress stops")),
+        () = grace_is_over(worker) => Err(io::Error::other("the ingress is shutting down")),
     }
 }
 
@@ -165,6 +165,6 @@ impl ServedConnection for Http2Connection {
 
 fn log_end(result: Result<(), impl std::fmt::Display>) {
     if let Err(error) = result {
-        tracing::debug!(%error, "client connection ended");
+        tracing::debug!(%error, "client connection closed");
     }
 }

@@ -9,7 +9,7 @@ use jaco_types::Protocol;
 
 use super::port::PortKey;
 
-const HELD: &str = "another program has it";
+const HELD: &str = "port in use by another process";
 /// State LISTEN in `/proc/net/tcp`.
 const LISTEN: &str = "0A";
 
@@ -36,7 +36,7 @@ impl Holders {
     /// Explains why a port cannot be opened, and names the process that uses it if that process is visible.
     pub(super) fn explain(&mut self, key: PortKey, error: &io::Error) -> String {
         if error.kind() != io::ErrorKind::AddrInUse {
-            return format!("it cannot be opened: {error}");
+            return format!("failed to open the port: {error}");
         }
         let now = Instant::now();
         match self.known.get(&key) {
@@ -60,7 +60,7 @@ fn holder(key: PortKey) -> String {
     let Some(socket) = socket_with(key) else { return HELD.to_owned() };
     match process_with(socket) {
         Some(name) => format!("{HELD} ({name})"),
-        None => format!("{HELD}, one of the user with the id {}", socket.user),
+        None => format!("{HELD} (owned by user ID {})", socket.user),
     }
 }
 

@@ -101,7 +101,7 @@ impl PortSocket {
 /// connections that no process accepts, and would prevent the next listener from opening.
 pub(super) fn stop_listening(listener: &impl AsFd) {
     if let Err(error) = SockRef::from(listener).shutdown(Shutdown::Both) {
-        tracing::debug!(%error, "a listener was closed already");
+        tracing::debug!(%error, "listener was already closed");
     }
 }
 
@@ -118,7 +118,7 @@ impl Unclaimed {
             let bound = match socket.local_addr() {
                 Ok(bound) => bound,
                 Err(error) => {
-                    tracing::warn!(%error, "an inherited descriptor is no socket of a published port");
+                    tracing::warn!(%error, "inherited file descriptor is not a published port socket");
                     continue;
                 }
             };
@@ -126,7 +126,7 @@ impl Unclaimed {
             if bound.ip() == address && matches!(socket.prepare(), Ok(true)) {
                 unclaimed.0.insert(key, socket);
             } else {
-                tracing::info!(protocol = key.0.as_str(), address = %bound, "an inherited socket is not used: it is closed");
+                tracing::info!(protocol = key.0.as_str(), address = %bound, "closing an inherited socket that cannot be used");
                 socket.close();
                 keeper.forget(key.0, key.1);
             }
@@ -142,7 +142,11 @@ impl Unclaimed {
     /// Closes the remaining sockets permanently.
     pub(super) fn close(&mut self, keeper: &dyn PortKeeper) {
         for (key, socket) in std::mem::take(&mut self.0) {
-            tracing::info!(protocol = key.0.as_str(), port = key.1, "an inherited port is published no longer");
+            tracing::info!(
+                protocol = key.0.as_str(),
+                port = key.1,
+                "closing an inherited port that is no longer published"
+            );
             socket.close();
             keeper.forget(key.0, key.1);
         }

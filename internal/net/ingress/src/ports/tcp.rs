@@ -31,7 +31,7 @@ pub(super) async fn serve(port: Port, listener: Arc<TcpListener>, threads: Arc<R
             accepted = listener.accept(), if !full => match accepted {
                 Ok((stream, client)) => admit(&port, stream, client, &threads, &mut connections),
                 Err(error) => {
-                    tracing::debug!(port = port.key.1, %error, "a published port cannot accept");
+                    tracing::debug!(port = port.key.1, %error, "failed to accept a connection on a published port");
                     tokio::time::sleep(ACCEPT_BACKOFF).await;
                 }
             },
@@ -45,7 +45,7 @@ pub(super) async fn serve(port: Port, listener: Arc<TcpListener>, threads: Arc<R
 
 fn admit(port: &Port, stream: TcpStream, client: SocketAddr, threads: &RelayThreads, connections: &mut JoinSet<()>) {
     let Some(counted) = port.shares.clients.enter(client.ip()) else {
-        tracing::debug!(port = port.key.1, %client, "a client has too many connections through published ports");
+        tracing::debug!(port = port.key.1, %client, "client has too many connections to published ports");
         return;
     };
     // A socket is registered with the runtime that created it, which would have to wake the other thread for every
@@ -54,7 +54,7 @@ fn admit(port: &Port, stream: TcpStream, client: SocketAddr, threads: &RelayThre
     let port = port.clone();
     let forwarded = async move {
         if let Err(error) = forward(&port, stream, client).await {
-            tracing::debug!(port = port.key.1, %error, "connection through a published port ended");
+            tracing::debug!(port = port.key.1, %error, "published port connection closed");
         }
         drop(counted);
     };

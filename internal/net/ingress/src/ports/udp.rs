@@ -66,7 +66,7 @@ impl Listener {
             match flow.socket.send(data).await {
                 Ok(_sent) => return,
                 Err(error) => {
-                    tracing::debug!(client = %ends.client, %error, "a flow's replica does not take datagrams");
+                    tracing::debug!(client = %ends.client, %error, "failed to send a datagram to the replica");
                     self.eject(&flow.upstream);
                     self.end(ends, &flow);
                 }
@@ -152,7 +152,7 @@ impl ReturnPath {
                 () = tokio::time::sleep(left) => {}
                 _ready = self.flow.socket.readable() => {
                     if let Err(error) = self.pass_answer().await {
-                        tracing::debug!(client = %self.key.1, %error, "a flow's replica is gone");
+                        tracing::debug!(client = %self.key.1, %error, "replica of a UDP flow is unreachable");
                         self.listener.eject(&self.flow.upstream);
                         return;
                     }
@@ -174,7 +174,7 @@ impl ReturnPath {
             && let Err(error) =
                 asked::answer(&self.listener.socket, data, Ends { asked: self.key.0.ip(), client: self.key.1 }).await
         {
-            tracing::debug!(client = %self.key.1, %error, "an answer cannot be sent");
+            tracing::debug!(client = %self.key.1, %error, "failed to send a UDP response");
         }
         Ok(())
     }

@@ -52,7 +52,7 @@ pub(super) async fn http1(
         None => match Box::pin(connect::http1(worker, target.upstream(), addresses, server_name)).await {
             Ok(connection) => connection,
             Err(error) => {
-                tracing::debug!(address = %target.upstream().key.address, %error, "upstream not reached");
+                tracing::debug!(address = %target.upstream().key.address, %error, "cannot connect to the upstream");
                 return Err((Failure::Unconnected(Box::new(request)), target));
             }
         },

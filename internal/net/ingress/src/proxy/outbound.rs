@@ -268,7 +268,7 @@ impl<'a> Outbound<'a> {
         } else {
             upstream.eject(worker.shared.clock.now_ms(), worker.shared.limits.eject_for);
             self.tried.push(upstream.key.address);
-            tracing::debug!(address = %upstream.key.address, "upstream failed; left out for a while");
+            tracing::debug!(address = %upstream.key.address, "upstream failed; ejecting it temporarily");
         }
         let stats = worker.stats();
         if let Some(stats) = stats {

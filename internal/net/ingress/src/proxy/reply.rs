@@ -71,28 +71,31 @@ impl Refusal {
 
     fn text(self) -> &'static str {
         match self {
-            Refusal::BadHost => "bad_host: the request needs exactly one valid Host header\n",
-            Refusal::BadPath => "bad_path: the path leads above the root, or is too long\n",
-            Refusal::TransferCoding => "transfer_coding: the only transfer coding served here is `chunked`\n",
-            Refusal::Connect => "method_not_allowed: CONNECT is not served here\n",
+            Refusal::BadHost => "bad_host: the request must have exactly one valid Host header\n",
+            Refusal::BadPath => "bad_path: the path traverses above the root or is too long\n",
+            Refusal::TransferCoding => "transfer_coding: only the `chunked` transfer coding is supported\n",
+            Refusal::Connect => "method_not_allowed: CONNECT is not supported\n",
             Refusal::BadBody => "bad_body: the request body ended early or is malformed\n",
-            Refusal::BodyTooLarge => "request_too_large: the request body is larger than this route accepts\n",
-            Refusal::ClientMemory => "too_many_requests: this address has too many requests in flight\n",
-            Refusal::Forbidden => "forbidden: this route is not open to your address\n",
-            Refusal::RateLimited(_) => "too_many_requests: this address sends too fast; see Retry-After\n",
-            Refusal::Unauthorized => "unauthorized: this route needs a user and a password\n",
-            Refusal::AuthUnavailable => "auth_unavailable: the authentication of this route does not answer\n",
-            Refusal::Misdirected => "misdirected_request: this host needs a connection of its own\n",
-            Refusal::NoRoute => "route_not_found: no route for this host and path\n",
+            Refusal::BodyTooLarge => "request_too_large: the request body exceeds the size limit of this route\n",
+            Refusal::ClientMemory => "too_many_requests: too many in-flight requests from this address\n",
+            Refusal::Forbidden => "forbidden: your address is not allowed to access this route\n",
+            Refusal::RateLimited(_) => "too_many_requests: rate limit exceeded for this address; see Retry-After\n",
+            Refusal::Unauthorized => "unauthorized: this route requires a user name and password\n",
+            Refusal::AuthUnavailable => "auth_unavailable: authentication for this route is currently unavailable\n",
+            Refusal::Misdirected => "misdirected_request: this host requires a separate connection\n",
+            Refusal::NoRoute => "route_not_found: no route matches this host and path\n",
             Refusal::NoReplica => {
-                "no_replica: no replica of the service behind this route is ready; `jaco status` says why\n"
+                "no_replica: the service for this route has no ready replica; run `jaco status` to see why\n"
             }
-            Refusal::DashboardBusy => "dashboard_busy: this node is starting or stopping, or has too many open pages\n",
-            Refusal::Unhealthy => "unhealthy: this node is starting or stopping, or does not reach the replicas\n",
+            Refusal::DashboardBusy => {
+                "dashboard_busy: this node is starting or stopping, or has too many dashboard requests\n"
+            }
+            Refusal::Unhealthy => "unhealthy: this node is starting or stopping, or cannot reach the replicas\n",
             Refusal::Upstream => {
-                "upstream_failed: nothing answered on the port that this route names, or the answer broke off\n"
+                "upstream_failed: no replica responded on this route's container port, or the response was \
+                 interrupted\n"
             }
-            Refusal::UpstreamTimeout => "upstream_timeout: the service behind this route did not answer in time\n",
+            Refusal::UpstreamTimeout => "upstream_timeout: the service for this route did not respond in time\n",
         }
     }
 

@@ -60,13 +60,13 @@ enum Source {
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum AnswerError {
     /// The upstream aborted the response.
-    #[error("the upstream's answer broke off")]
+    #[error("the upstream response was interrupted")]
     Upstream(#[from] hyper::Error),
     /// The daemon aborted the response.
-    #[error("the dashboard's answer broke off")]
+    #[error("the dashboard response was interrupted")]
     Dashboard,
     /// The encoder failed.
-    #[error("the answer cannot be compressed")]
+    #[error("cannot compress the response")]
     Encoder(#[from] std::io::Error),
 }
 

@@ -39,7 +39,7 @@ pub(crate) fn switch(
             Ok::<(), Box<dyn std::error::Error + Send + Sync>>(())
         };
         if let Some(Err(error)) = target.upstream().new_lost_token().run_until_cancelled(joined).await {
-            tracing::debug!(error, "tunnel ended");
+            tracing::debug!(error, "tunnel closed");
         }
         drop(target);
         drop(connection);

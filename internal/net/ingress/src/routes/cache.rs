@@ -62,16 +62,16 @@ impl SealedSecrets {
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum CacheError {
     /// A file system operation failed.
-    #[error("the route cache cannot be read or written")]
+    #[error("cannot read or write the route cache")]
     Io(#[from] io::Error),
     /// The file is corrupt or is not a route cache.
-    #[error("the route cache is not readable as such")]
+    #[error("the route cache is corrupt")]
     Format(#[from] serde_json::Error),
     /// A different version of the daemon wrote the file.
-    #[error("the route cache has format version {0}, this program reads {FORMAT_VERSION}")]
+    #[error("the route cache has format version {0}, but this daemon supports version {FORMAT_VERSION}")]
     Version(u32),
     /// The file is too large for a route cache.
-    #[error("the route cache has {0} bytes, more than {MAX_BYTES}")]
+    #[error("the route cache is {0} bytes, which exceeds the limit of {MAX_BYTES}")]
     TooLarge(u64),
 }
 

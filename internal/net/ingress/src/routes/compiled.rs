@@ -181,7 +181,7 @@ impl Registry {
             let known = before.get(&certificate.chain).or_else(|| self.acceptors.get(&certificate.chain)).cloned();
             match known.map_or_else(|| WebAcceptor::new(certificate, tickets), Ok) {
                 Ok(acceptor) => drop(self.acceptors.insert(certificate.chain.clone(), acceptor)),
-                Err(error) => tracing::warn!(domain, %error, "a certificate cannot be served"),
+                Err(error) => tracing::warn!(domain, %error, "cannot serve the certificate"),
             }
         }
     }

@@ -62,7 +62,8 @@ fn certificate(view: &View, keyring: &Keyring, domain: &Domain) -> Option<WebCer
             (issued, keyring.open_text(managed, &issued.key))
         }
     };
-    let key =
-        key.inspect_err(|error| tracing::warn!(%domain, %error, "the key of a certificate cannot be opened")).ok()?;
+    let key = key
+        .inspect_err(|error| tracing::warn!(%domain, %error, "cannot decrypt the certificate's private key"))
+        .ok()?;
     Some(WebCertificate { chain: issued.chain.clone(), key })
 }

@@ -76,7 +76,7 @@ impl Ingress {
             let (path, key) = (path.clone(), self.cache_key.clone());
             let stored = tokio::task::spawn_blocking(move || cache::store(&path, key.as_ref(), &table)).await;
             if let Err(error) = stored.unwrap_or_else(|panic| Err(io::Error::from(panic).into())) {
-                tracing::warn!(%error, "the last known routes could not be kept for the next start");
+                tracing::warn!(%error, "failed to cache the routes for the next startup");
             }
         }
     }

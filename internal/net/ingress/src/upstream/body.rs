@@ -16,13 +16,13 @@ pub(crate) enum RequestBody {
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum UploadError {
     /// The client aborted the body.
-    #[error("the client's body broke off")]
+    #[error("the request body was interrupted")]
     Client(#[source] h2::Error),
     /// The request is being retried.
-    #[error("a later try has taken over the client's body")]
+    #[error("a retry has taken over the request body")]
     Superseded,
     /// The body exceeds the size limit.
-    #[error("the client's body is over the limit")]
+    #[error("the request body exceeds the size limit")]
     TooLarge,
 }
 

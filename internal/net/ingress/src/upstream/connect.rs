@@ -35,10 +35,10 @@ pub(crate) enum ConnectError {
     #[error("cannot connect")]
     Io(#[from] io::Error),
     /// The upstream host did not respond in time.
-    #[error("no connection in time")]
+    #[error("connection timed out")]
     Timeout(#[from] tokio::time::error::Elapsed),
     /// The upstream accepted the connection, but does not speak HTTP.
-    #[error("the connection could not be set up")]
+    #[error("the HTTP handshake failed")]
     Handshake(#[from] hyper::Error),
 }
 
@@ -83,7 +83,7 @@ async fn http1_over(
     let (address, lost) = (upstream.key.address, upstream.new_lost_token());
     let task = worker.upstreams.spawn(async move {
         if let Some(Err(error)) = lost.run_until_cancelled(connection.with_upgrades()).await {
-            tracing::debug!(%address, %error, "connection to an upstream ended");
+            tracing::debug!(%address, %error, "upstream connection closed");
         }
     });
     Ok(Http1Connection { sender, task: AbortOnDropHandle::new(task), server_name: None })
@@ -117,7 +117,7 @@ pub(crate) async fn http2(
     worker.upstreams.spawn(async move {
         let driven = poll_fn(|cx| Pin::new(&mut *lock(&driver)).poll(cx));
         if let Some(Err(error)) = lost.run_until_cancelled(driven).await {
-            tracing::debug!(%address, %error, "connection to an upstream ended");
+            tracing::debug!(%address, %error, "upstream connection closed");
         }
     });
     upstream.share_http2(worker.index, &shared, limits.upstream_idle);

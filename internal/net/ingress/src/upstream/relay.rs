@@ -40,7 +40,7 @@ pub(crate) async fn relay(
             Err(_) => upstream.eject(shared.clock.now_ms(), shared.limits.eject_for),
         }
     }
-    Err(io::Error::other("no replica can be reached"))
+    Err(io::Error::other("no replica is reachable"))
 }
 
 /// Copies in both directions until both are closed, or until both have been idle too long. A half-close is propagated,

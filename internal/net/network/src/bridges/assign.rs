@@ -113,7 +113,7 @@ impl Assignments {
             let mut history = self.history.lock().unwrap_or_else(PoisonError::into_inner);
             let taken = history.take(holder.place, &free);
             if let Err(error) = file::write(&self.shared.options.data_dir.join(HISTORY_FILE), &*history) {
-                tracing::debug!(%error, "the history of addresses will not outlive the daemon");
+                tracing::debug!(%error, "cannot save the address history; it will be lost when the daemon restarts");
             }
             taken
         };

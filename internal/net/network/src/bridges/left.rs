@@ -38,7 +38,7 @@ pub(super) fn delete(names: &BTreeSet<String>) -> io::Result<()> {
             && link.kind == "bridge"
             && !socket.has_ports(&link)?
         {
-            tracing::warn!(bridge = name, "a bridge that the engine has left behind is removed");
+            tracing::warn!(bridge = name, "removing an orphaned Docker bridge");
             socket.delete_link(name)?;
         }
     }

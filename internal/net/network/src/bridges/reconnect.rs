@@ -32,7 +32,7 @@ impl Bridges {
         for container in inside {
             // If a container stays connected, removing the network fails below.
             if let Err(error) = self.engine().disconnect(name, &container.id).await {
-                tracing::debug!(network = name, replica = container.replica, %error, "a container was not disconnected");
+                tracing::debug!(network = name, replica = container.replica, %error, "cannot disconnect a container from the network");
             }
             to_reconnect.insert(container.id.clone(), container);
         }
@@ -40,12 +40,17 @@ impl Bridges {
         tracing::info!(
             network = name,
             containers = to_reconnect.len(),
-            "a network is made again; its containers keep running"
+            "recreating a network; its containers keep running"
         );
         // A manually attached container would block the removal and leave JACO's containers without their network.
         for container in found.containers.iter().filter(|id| !to_reconnect.contains_key(*id)) {
             let outcome = self.engine().disconnect(name, container).await;
-            tracing::warn!(network = name, container, ?outcome, "a foreign container is taken out of the network");
+            tracing::warn!(
+                network = name,
+                container,
+                ?outcome,
+                "disconnecting a manually attached container from the network"
+            );
         }
         self.engine().remove_network(&found.id).await.inspect_err(|_| self.announce_reconnection())?;
         Ok(())

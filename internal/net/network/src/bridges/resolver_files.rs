@@ -57,7 +57,8 @@ impl ResolverFiles {
             let Some(text) = self.text(view, spec, service) else { continue };
             if let Err(error) = write_text(&path, &text) {
                 let error = jaco_runtime::NetworkError::from(error);
-                tracing::warn!(%error, "containers may ask an old gateway for names until their next start");
+                tracing::warn!(%error, "cannot update resolv.conf; containers may send DNS queries to an old \
+                                        gateway until they restart");
             }
         }
     }
@@ -75,7 +76,7 @@ impl ResolverFiles {
         let files = std::fs::read_dir(self.folder()).into_iter().flatten().flatten().map(|entry| entry.path());
         for file in files.filter(|file| !mounted.contains(file) && !reserved.contains_key(file)) {
             if let Err(error) = std::fs::remove_file(file) {
-                tracing::debug!(%error, "an unused resolv.conf stays");
+                tracing::debug!(%error, "cannot remove an unused resolv.conf");
             }
         }
     }

@@ -61,7 +61,8 @@ impl Forwarder {
         let had_servers = known.as_ref().is_none_or(|(_, before)| !before.servers.is_empty());
         if host.servers.is_empty() && had_servers && self.configured.is_empty() {
             tracing::warn!(
-                "containers resolve no outside names: /etc/resolv.conf names no usable server; set dns.forwarders in jacod.yaml"
+                "containers cannot resolve external names: /etc/resolv.conf lists no usable nameserver; set \
+                 dns.forwarders in jacod.yaml"
             );
         }
         *known = Some((Instant::now(), host.clone()));

@@ -80,7 +80,7 @@ impl<'a> Queue<'a> {
         program.extend(self.muted.keys().flat_map(|subnet| drop_if(BPF_JEQ, *subnet)));
         program.push(step(BPF_RET, u32::MAX));
         if let Err(error) = SockRef::from(self.socket).attach_filter(&program) {
-            tracing::debug!(%error, "the resolver cannot filter floods");
+            tracing::debug!(%error, "cannot attach the DNS flood filter");
         }
     }
 }

@@ -93,7 +93,7 @@ impl Resolver {
         let thread = std::thread::Builder::new().name("dns".to_owned()).spawn(|| {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
             if let Err(error) = runtime.and_then(|runtime| runtime.block_on(serve)) {
-                tracing::error!(%error, "the resolver cannot serve");
+                tracing::error!(%error, "the DNS resolver failed");
             }
         })?;
         Ok(Resolver { stop, thread: Some(thread) })
@@ -108,7 +108,7 @@ impl Drop for Resolver {
     fn drop(&mut self) {
         self.stop.cancel();
         if self.thread.take().is_some_and(|thread| thread.join().is_err()) {
-            tracing::error!("the thread of the resolver panicked");
+            tracing::error!("the DNS resolver thread panicked");
         }
     }
 }

@@ -80,5 +80,5 @@ async fn iptables(arguments: &str) -> io::Result<Output> {
     let mut command = Command::new("iptables");
     command.arg("--wait").args(arguments.split(' ')).stdin(Stdio::null()).kill_on_drop(true);
     let output = tokio::time::timeout(LIMIT, command.output()).await?;
-    output.map_err(|error| io::Error::new(error.kind(), format!("the program iptables cannot be run: {error}")))
+    output.map_err(|error| io::Error::new(error.kind(), format!("cannot run iptables: {error}")))
 }

@@ -49,7 +49,7 @@ impl ContainerRules {
             // A kernel without the reject module must still get the redirects and the resolver DNAT.
             let without_resets = ContainerRules { lost: BTreeSet::new(), ..self.clone() };
             firewall.replace(&without_resets.table()).map_err(io::Error::other)?;
-            tracing::warn!(%error, "cannot reset the connections to lost replicas; that needs the module nft_reject_inet");
+            tracing::warn!(%error, "cannot reset connections to lost replicas; the kernel module nft_reject_inet is required");
         }
         // A query with the source address 127.0.0.1 could not leave the container.
         match Socket::routing()?.set_source_towards(OF_ENGINE, self.own) {
@@ -59,7 +59,7 @@ impl ContainerRules {
             other => other?,
         }
         if let Err(error) = conntrack::expire_unanswered_syns() {
-            tracing::warn!(%error, "cannot set the conntrack timeout: a pending connection will not follow a redirect");
+            tracing::warn!(%error, "cannot set the conntrack timeout; pending connections will not follow redirects");
         }
         conntrack::forget(&firewall.socket, |flow| self.is_stale(flow))?;
         if self.in_doubt.is_empty() {

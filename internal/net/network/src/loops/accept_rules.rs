@@ -14,11 +14,12 @@ use crate::helper::{Outcome, Request};
 use crate::host::Host;
 use crate::shared::Shared;
 
-const FIREWALLD: &str = "firewalld may drop the traffic between nodes, unless you have run: firewall-cmd --permanent --zone=trusted \
-                         --add-interface=jaco0 && firewall-cmd --reload";
+const FIREWALLD: &str = "firewalld may drop traffic between nodes, unless you have run: firewall-cmd --permanent \
+                         --zone=trusted --add-interface=jaco0 && firewall-cmd --reload";
 
-const CHAINS_LOST: &str = "a reload of the firewall has deleted the engine's chains, so no network can be created; \
-                           run `systemctl restart docker`, which restarts the containers unless it has `live-restore`";
+const CHAINS_LOST: &str = "a firewall reload deleted Docker's iptables chains, so networks cannot be created; run \
+                           `systemctl restart docker`, which restarts the containers unless `live-restore` is \
+                           enabled";
 /// The poll interval while Docker's chains are missing. No event signals that Docker has recreated them.
 const CHAINS_INTERVAL: Duration = Duration::from_secs(3);
 

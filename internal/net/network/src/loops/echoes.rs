@@ -40,9 +40,9 @@ const CONNECT_TIMEOUT: Duration = Duration::from_millis(300);
 /// How long a node must be unresponsive to count toward the report. By then, the leader has detected a node that is
 /// completely down.
 const REPORT_AFTER: Duration = Duration::from_secs(5);
-const ISOLATED: &str = "most nodes do not answer through the mesh; open its UDP port in both directions";
+const ISOLATED: &str = "most nodes are not responding over the mesh; open the mesh UDP port in both directions";
 const LOSSY: &str =
-    "its link loses many packets to most nodes; check the interface's errors with `ip -s link`, and the network";
+    "high packet loss to most nodes; check the interface for errors with `ip -s link`, and check the network";
 
 struct Probed {
     at: Instant,

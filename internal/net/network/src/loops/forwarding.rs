@@ -18,12 +18,14 @@ use crate::host::Host;
 use crate::shared::Shared;
 
 const SETTING: &str = "/proc/sys/net/ipv4/ip_forward";
-const OFF: &str = "the kernel forwards no packets of containers; set net.ipv4.ip_forward=1, also in /etc/sysctl.d";
+const OFF: &str = "IP forwarding is disabled, so container traffic is not forwarded; set net.ipv4.ip_forward=1, \
+                   also in /etc/sysctl.d";
 
-const DROPPED: &str = "another firewall drops the packets of containers; accept the interfaces `jaco*` in its forward \
-                       chain, see `nft list chains`; this report ends with the next connection";
-const QUERIES_DROPPED: &str = "another firewall drops the DNS queries of containers; accept `dns_port` (653) from the interfaces `jaco-*` \
-                               in its input chain, see `nft list chains`; this report ends with the next query";
+const DROPPED: &str = "another firewall is dropping container traffic; accept the `jaco*` interfaces in its forward \
+                       chain (see `nft list chains`); this problem clears after the next successful connection";
+const QUERIES_DROPPED: &str = "another firewall is dropping DNS queries from containers; accept `dns.port` (653) \
+                               from the `jaco-*` interfaces in its input chain (see `nft list chains`); this \
+                               problem clears after the next successful query";
 pub(super) const INTERVAL: Duration = Duration::from_secs(5);
 /// One connection makes this many attempts within 3 s.
 const MIN_DROPPED: u64 = 3;
@@ -76,7 +78,7 @@ impl Pass {
             is_on = std::fs::write(SETTING, "1").is_ok();
             tracing::warn!(
                 is_repaired = is_on,
-                "another program has set net.ipv4.ip_forward=0; remove that from /etc/sysctl.d"
+                "another process set net.ipv4.ip_forward=0; remove that setting from /etc/sysctl.d"
             );
         }
         self.was_on = is_on;

@@ -104,7 +104,7 @@ impl Pass {
         };
         let names = overdue.filter_map(name).take(NAMED).collect::<Vec<_>>().join(", ");
         let reason = format!(
-            "no answer through the mesh from {names}; open that port between the nodes, and run `jaco doctor` there"
+            "no response over the mesh from {names}; open that port between the nodes, and run `jaco doctor` on them"
         );
         self.shared.report(NetworkProblem::MeshPeers, (!names.is_empty()).then_some(&reason));
     }

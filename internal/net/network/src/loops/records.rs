@@ -47,7 +47,7 @@ impl Pass {
         let repairs = *self.host.repairs.borrow();
         if repairs > self.audited_repairs {
             let mut transaction = Transaction::new(Actor::Runtime);
-            let diff = "another program had changed the table inet jaco";
+            let diff = "another process modified the table inet jaco";
             transaction.audit(
                 "isolation_ruleset_reconciled",
                 [("node", own.hostname.as_str()), ("action", "replaced"), ("diff", diff)],

@@ -48,13 +48,15 @@ impl UserspaceDevice {
     pub(super) fn open(key: PrivateKey, listen: SocketAddr, offload: bool) -> io::Result<Self> {
         let offload = offload
             && udp::check_offload()
-                .inspect_err(|error| tracing::warn!(%error, "the mesh does without offloads"))
+                .inspect_err(
+                    |error| tracing::warn!(%error, "segmentation offload does not work; the mesh runs without it"),
+                )
                 .is_ok();
         let udp = Udp::bind(listen, offload)?;
         let tun = DeviceBuilder::new().name(MESH).mtu(MTU).offload(offload).build_sync().map_err(|error| {
             io::Error::new(
                 error.kind(),
-                format!("the kernel has no WireGuard, and /dev/net/tun cannot be used: {error}"),
+                format!("the kernel does not support WireGuard, and /dev/net/tun is not usable: {error}"),
             )
         })?;
         tun.persist()?;
@@ -63,7 +65,7 @@ impl UserspaceDevice {
         let (woken, (orders, received)) = (wake.try_clone()?, mpsc::channel());
         let thread = std::thread::Builder::new().name("mesh".to_owned()).spawn(move || {
             if let Err(error) = Worker::new(tun, udp, Tunnels::new(key)).run(&received, &woken) {
-                tracing::warn!(%error, "the mesh device has failed, and is set up again");
+                tracing::warn!(%error, "the mesh device failed and will be set up again");
             }
         })?;
         Ok(UserspaceDevice { listen, orders, wake, thread: Some(thread) })
@@ -85,7 +87,7 @@ impl Drop for UserspaceDevice {
     fn drop(&mut self) {
         let _has_ended = self.order(Order::Stop);
         if self.thread.take().is_some_and(|thread| thread.join().is_err()) {
-            tracing::error!("the thread of the mesh device panicked");
+            tracing::error!("the mesh device thread panicked");
         }
     }
 }
@@ -220,7 +222,7 @@ impl TunWriter {
         let waiting = std::mem::take(&mut self.waiting);
         let written = self.device.send_multiple(&mut self.flows, &mut self.packets[..waiting], VIRTIO_NET_HDR_LEN);
         if waiting > 1 && written.is_err_and(|error| error.raw_os_error() == Some(libc::EINVAL)) {
-            tracing::warn!("the kernel refuses merged packets; the mesh writes them one by one from now on");
+            tracing::warn!("the kernel rejects merged packets; the mesh will write packets individually");
             self.at_once = 1;
         }
     }

@@ -36,7 +36,7 @@ impl StepRunner {
         })
         .map_err(|error| create_error(&error))?;
         if !request.left_out.is_empty() {
-            tracing::warn!(replica = %job.id, fields = ?request.left_out, api = %job.api, "the engine does not know these fields");
+            tracing::warn!(replica = %job.id, fields = ?request.left_out, api = %job.api, "ignoring settings that this Docker API version does not support");
         }
         for key in service.container.volumes() {
             self.ensure_volume(&job.cluster.cluster_id, &spec, key)
@@ -80,7 +80,7 @@ impl StepRunner {
                 // A container that lacks one of its networks is unusable. The next attempt creates a new one.
                 let kept = target.volumes.values().cloned().collect();
                 if let Err(left) = self.engine.remove(&id, &kept).await {
-                    tracing::warn!(replica = %job.id, error = %left, "a half-made container is left behind");
+                    tracing::warn!(replica = %job.id, error = %left, "cannot remove a partially created container");
                 }
                 return Err(step_error(job, &error));
             }
@@ -94,7 +94,8 @@ impl StepRunner {
         let access = HostAccess::of(service, &target.spec, &self.allowed_binds);
         let Some(refused) = access.host.get("volumes") else { return Ok(()) };
         let message = format!(
-            "this node does not allow every deployment to mount {}; name it under `allowed_binds` in its jacod.yaml, or have an admin apply",
+            "this node does not allow bind mounting {} without host access; add it to `allowed_binds` in the node's \
+             jacod.yaml, or apply as an admin",
             refused.join(", ")
         );
         Err(StepError::Problem(problem(ErrorCode::PrivilegeDenied, message)))
@@ -145,7 +146,8 @@ impl StepRunner {
                 Ok(Some(found)) if found.label(label::CLUSTER_ID) == job.cluster.cluster_id => touched.push(found.id),
                 Ok(Some(found)) => {
                     return permanent_problem(format!(
-                        "a container named {name:?} ({}) exists that is not this cluster's; remove or rename it",
+                        "the container name {name:?} is already in use by container {}, which this cluster does not \
+                         manage; remove or rename that container",
                         found.id.get(..12).unwrap_or(&found.id)
                     ));
                 }

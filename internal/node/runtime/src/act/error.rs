@@ -41,10 +41,14 @@ impl From<StepError> for UserError {
         match error {
             StepError::Problem(problem) => UserError::new(problem.code, problem.message),
             StepError::EngineAway(reason) | StepError::Denied(reason) => UserError::new(ErrorCode::DockerError, reason),
-            StepError::PortClosed(port) => UserError::new(ErrorCode::DockerError, format!("its port {port} is closed")),
-            StepError::ImageGone => {
-                UserError::new(ErrorCode::ImagePullFailed, "the image was removed meanwhile; try again")
-            }
+            StepError::PortClosed(port) => UserError::new(
+                ErrorCode::DockerError,
+                format!("the container does not accept connections on port {port}"),
+            ),
+            StepError::ImageGone => UserError::new(
+                ErrorCode::ImagePullFailed,
+                "the image was removed before the container was created; try again",
+            ),
         }
     }
 }
@@ -62,7 +66,7 @@ pub(super) fn problem(code: ErrorCode, message: String) -> Problem {
 }
 
 pub(super) fn denied_step(job: &Job, denied: &StartDenied) -> StepError {
-    tracing::debug!(replica = %job.id, error = denied as &dyn std::error::Error, "an exclusive replica is not started now");
+    tracing::debug!(replica = %job.id, error = denied as &dyn std::error::Error, "not allowed to start the exclusive replica yet");
     StepError::Denied(denied.to_string())
 }
 
@@ -74,8 +78,10 @@ pub(super) fn step_error(job: &Job, error: &EngineError) -> StepError {
             if message.contains("bind source path does not exist") =>
         {
             let source = message.rsplit(": ").next().unwrap_or_default().trim().to_owned();
-            let text =
-                format!("the bind's source {source:?} does not exist on this node; mount its disk, or create it");
+            let text = format!(
+                "bind mount source {source:?} does not exist on this node; create it, or mount the disk that \
+                 contains it"
+            );
             let mut problem = problem(ErrorCode::BindSourceMissing, text);
             problem.details.insert("source".to_owned(), source);
             StepError::Problem(problem)
@@ -85,7 +91,7 @@ pub(super) fn step_error(job: &Job, error: &EngineError) -> StepError {
         | EngineError::Conflict { .. }
         | EngineError::Timeout { .. }
         | EngineError::Invalid { .. } => {
-            tracing::debug!(replica = %job.id, step = ?job.step, %error, "the engine refused a step");
+            tracing::debug!(replica = %job.id, step = ?job.step, %error, "Docker request failed");
             StepError::Problem(problem(ErrorCode::DockerError, message).permanent_if(error.is_container_invalid()))
         }
     }

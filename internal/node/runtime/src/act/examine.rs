@@ -21,7 +21,7 @@ impl StepRunner {
         touched.push(container.to_owned());
         match self.engine.has_process(container).await {
             Ok(true) => Ok(()),
-            Ok(false) => Err(StepError::EngineAway("the process of the container has ended".to_owned())),
+            Ok(false) => Err(StepError::EngineAway("the container's main process has exited".to_owned())),
             Err(error) => Err(StepError::EngineAway(error.to_string())),
         }
     }

@@ -27,7 +27,7 @@ const NO_CONTAINER: [&str; 8] = [
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum EngineError {
     /// The engine did not accept the connection, or the connection broke.
-    #[error("the container engine at {socket} cannot be reached: {reason}")]
+    #[error("cannot connect to the Docker daemon at {socket}: {reason}")]
     Unreachable {
         /// Path of the socket.
         socket: String,
@@ -35,7 +35,7 @@ pub enum EngineError {
         reason: String,
     },
     /// The engine did not respond in time.
-    #[error("the container engine did not finish \"{operation}\" within {seconds} s")]
+    #[error("Docker operation \"{operation}\" timed out after {seconds} s")]
     Timeout {
         /// The call.
         operation: String,
@@ -63,7 +63,7 @@ pub enum EngineError {
         message: String,
     },
     /// The engine's response could not be parsed.
-    #[error("the container engine's answer to \"{operation}\" cannot be understood: {reason}")]
+    #[error("invalid response from Docker to \"{operation}\": {reason}")]
     Invalid {
         /// The call.
         operation: String,

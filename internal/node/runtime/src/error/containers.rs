@@ -11,15 +11,15 @@ use crate::engine::EngineError;
 /// No variant includes a command's arguments or output, because both may contain secrets.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum HookError {
-    #[error("{kind} command {number} ended with {code}")]
+    #[error("{kind} command {number} exited with code {code}")]
     Exited { kind: &'static str, number: usize, code: i64 },
-    #[error("{kind} command {number} cannot be run: {error}")]
+    #[error("cannot run {kind} command {number}: {error}")]
     NotRun { kind: &'static str, number: usize, error: EngineError },
-    #[error("{kind} command {number} did not end within {} s", limit.as_secs())]
+    #[error("{kind} command {number} timed out after {} s", limit.as_secs())]
     Late { kind: &'static str, number: usize, limit: Duration },
-    #[error("the pre_backup command of an earlier backup cannot be looked at: {0}")]
+    #[error("cannot check whether the pre_backup command of an earlier backup has exited: {0}")]
     EarlierUnknown(EngineError),
-    #[error("the pre_backup command of an earlier backup still runs")]
+    #[error("the pre_backup command of an earlier backup is still running")]
     EarlierRuns,
 }
 
@@ -32,12 +32,12 @@ impl From<HookError> for UserError {
 /// Why the container of `jaco run` cannot start.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum OneOffError {
-    #[error("the deployment has changed meanwhile; try again")]
+    #[error("the deployment changed in the meantime; try again")]
     DeploymentChanged,
     /// The deployment and service names do not form a valid replica name.
     #[error(transparent)]
     Name(InvalidName),
-    #[error("a volume of the service is being copied; try again afterwards")]
+    #[error("a volume of the service is being copied; try again when the copy has finished")]
     VolumeHeld,
 }
 
@@ -54,9 +54,9 @@ impl From<OneOffError> for UserError {
 /// Why a sandbox has no container, although no Docker call failed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum SandboxError {
-    #[error("its image was removed meanwhile")]
+    #[error("the sandbox image was removed before the container was created")]
     ImageGone,
-    #[error("its container was removed meanwhile")]
+    #[error("the sandbox container was removed while it was starting")]
     ContainerGone,
 }
 

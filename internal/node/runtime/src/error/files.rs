@@ -19,18 +19,18 @@ pub(crate) enum FileError {
     /// The encrypted parts of a revision cannot be decrypted. Contains the reason from the [`crate::SpecOpener`].
     #[error("{0}")]
     Sealed(String),
-    #[error("this runtime has no blobs")]
+    #[error("project files are unavailable: this runtime has no blob store")]
     NoBlobs,
-    #[error("{path} is no regular file on this node")]
+    #[error("{path} is not a regular file on this node")]
     NoRegularFile { path: String },
     #[error(
-        "the volume of {path} has earlier data, which --copy-data does not replace; apply with \
-         `--empty-data {path}` to go on with that data, or run `jaco delete` and `jaco volume remove` first"
+        "the volume for {path} already contains data, which --copy-data does not replace; apply with `--empty-data \
+         {path}` to keep using that data, or run `jaco delete` and `jaco volume remove` first"
     )]
     EarlierData { path: String },
-    #[error("the volume {volume} has not arrived on this node yet")]
+    #[error("volume {volume} has not been fully copied to this node yet")]
     NotArrived { volume: String },
-    #[error("the volume {volume} was moved, and no replica of the service is on this node")]
+    #[error("volume {volume} was moved, and the service has no replica on this node")]
     MovedAway { volume: String },
 }
 
@@ -45,13 +45,13 @@ impl From<FileError> for UserError {
 /// Why a replica's secrets cannot be written.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum SecretError {
-    #[error("the secrets and configs of one replica may have 2 MiB together; mount fewer")]
+    #[error("the replica's secrets and configs exceed the total limit of 2 MiB; mount fewer of them")]
     TooLarge,
-    #[error("secrets are not written while less than a quarter of /run is free")]
+    #[error("cannot write secrets: less than a quarter of /run would be free; free up space in /run")]
     NoRoom,
-    #[error("the secret {name} was removed; `jaco secret set {name}` makes it again")]
+    #[error("secret {name} was removed; recreate it with `jaco secret set {name}`")]
     Removed { name: String },
-    #[error("{name} cannot be opened on this node")]
+    #[error("cannot decrypt {name} on this node")]
     Sealed { name: String },
 }
 
@@ -69,12 +69,12 @@ impl From<SecretError> for UserError {
 /// Why a request to a helper container failed. Messages from the helper are truncated.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum HelperError {
-    #[error("the helper container has ended: {0}")]
+    #[error("the helper container exited: {0}")]
     InputClosed(io::Error),
     /// The helper wrote to standard error.
-    #[error("the helper container has ended: {:.300}", String::from_utf8_lossy(.0).trim())]
+    #[error("the helper container exited: {:.300}", String::from_utf8_lossy(.0).trim())]
     Complained(bytes::Bytes),
-    #[error("the helper container has ended: it was killed, or ran out of memory")]
+    #[error("the helper container exited: it was killed or ran out of memory")]
     Killed,
     /// A request cannot be encoded, or a reply cannot be decoded.
     #[error(transparent)]

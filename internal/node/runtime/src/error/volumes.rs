@@ -7,44 +7,48 @@ use jaco_types::{ErrorCode, NodeMark, PERMANENT_DETAIL, ReplicaId, UserError};
 /// Why an operator's volume command is rejected or aborted.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum VolumeError {
-    #[error("the node has no volume {volume} of this cluster; see `jaco volume list`")]
+    #[error("volume {volume} of this cluster does not exist on the node; see `jaco volume list`")]
     NotFound { volume: String },
-    #[error("a backup or another command works on {volume}; wait until it ends")]
+    #[error("volume {volume} is in use by a backup or another command; wait for it to finish")]
     Busy { volume: String },
-    #[error("no service mounts {volume}")]
+    #[error("no service mounts volume {volume}")]
     NotInSpec { volume: String },
-    #[error("{replica} mounts {volume}; stop or delete its service first")]
+    #[error("volume {volume} is mounted by replica {replica}; stop or delete its service first")]
     Mounted { volume: String, replica: ReplicaId },
     /// The destination of a move already has data under that name.
     #[error(
-        "the new node has earlier data in {volume}, which no other copy may have; move to another node, or save it \
-         with `jaco volume backup` and run `jaco volume remove {volume} --node {host}`"
+        "volume {volume} on the destination node already contains data that may exist nowhere else; move to another \
+         node, or save the data with `jaco volume backup` and run `jaco volume remove {volume} --node {host}`"
     )]
     EarlierData { volume: String, host: String },
     #[error(
-        "{task} has not ended within {} hours, so nothing was stopped or copied; \
-         try again when that job or `jaco run` is over", limit.as_secs() / 3600
+        "{task} did not finish within {} hours, so nothing was stopped or copied; try again \
+         when that job or `jaco run` has finished", limit.as_secs() / 3600
     )]
     TaskGoesOn { task: String, limit: Duration },
     #[error(
-        "a container on the volume has been starting or stopping for {} s; `jaco status` shows its state",
+        "a container that mounts the volume is still starting or stopping after {} s; check its state with `jaco \
+         status`",
         limit.as_secs()
     )]
     NotSettled { limit: Duration },
-    #[error("a container on the volume did not stop within {} s; `jaco status` shows its state", limit.as_secs())]
+    #[error("a container that mounts the volume did not stop within {} s; check its state with `jaco status`", limit.as_secs())]
     NotStopped { limit: Duration },
-    #[error("another volume has the name {name}, which the copy of a backup needs; rename it")]
+    #[error("the backup needs the name {name} for its staging copy, but another volume uses it; rename that volume")]
     StagedNameTaken { name: String },
-    #[error("the node has {} MiB free, and a copy needs {} MiB", free_bytes >> 20, needed_bytes.div_ceil(1 << 20))]
+    #[error("not enough disk space for the copy: the node has {} MiB free, but {} MiB are required", free_bytes >> 20, needed_bytes.div_ceil(1 << 20))]
     NoRoom { needed_bytes: u64, free_bytes: u64 },
-    #[error("the compose project {project} has no volume {volume} on this node")]
+    #[error("compose project {project} has no volume {volume} on this node")]
     NotOfComposeProject { project: String, volume: String },
-    #[error("the container {container} runs on {volume}, so a copy would be torn; run `docker compose stop` first")]
+    #[error(
+        "volume {volume} is in use by the running container {container}, so a copy would be inconsistent; run \
+         `docker compose stop` first"
+    )]
     ComposeRuns { volume: String, container: String },
-    #[error("a container has run on {volume} during the copy; try again")]
+    #[error("a container used volume {volume} during the copy; try again")]
     ComposeHasRun { volume: String },
     /// The destination of an import from Compose has already been used.
-    #[error("the volume {volume} has data of its own; `jaco volume remove {volume}` deletes that")]
+    #[error("volume {volume} already contains data; to delete it, run `jaco volume remove {volume}`")]
     OwnData { volume: String },
 }
 
@@ -77,15 +81,15 @@ impl From<VolumeError> for UserError {
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum FreezeError {
     #[error(
-        "the last changes were not copied within the freeze of {}, so the copy was given up. \
-         Raise `--freeze-limit`, choose a quieter time, or leave `--freeze` out and dump with `pre_backup`",
+        "the copy was aborted because the last changes were not copied within the freeze limit of {}; raise \
+         `--freeze-limit`, choose a time with fewer writes, or omit `--freeze` and dump the data with `pre_backup`",
         humantime::format_duration(*limit)
     )]
     Late { limit: Duration },
     /// Contains the reason that the freezer reported.
-    #[error("the containers on the volume were not frozen, so the copy was given up: {0}")]
+    #[error("the copy was aborted because the containers that mount the volume could not be frozen: {0}")]
     NotFrozen(String),
-    #[error("the helper container that freezes the services has ended, so the copy was given up; try again")]
+    #[error("the copy was aborted because the helper container that freezes the services exited; try again")]
     FreezerLost,
 }
 
@@ -103,15 +107,15 @@ impl From<FreezeError> for UserError {
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum UnusableVolume {
     #[error(
-        "a volume {name:?} exists that is not this cluster's; declare it external to use its data, \
-         or rename yours"
+        "volume {name:?} already exists and is not managed by this cluster; declare it as external to use its data, \
+         or rename your volume"
     )]
     Foreign { name: String },
-    #[error("the volume {name:?} belongs to deployment {owner:?}; declare it external to use it here")]
+    #[error("volume {name:?} belongs to deployment {owner:?}; declare it as external to use it here")]
     OfOtherDeployment { name: String, owner: String },
-    #[error("the volume {name:?} was made with other driver_opts; rename it, or run `jaco volume remove`")]
+    #[error("volume {name:?} was created with different driver_opts; rename it, or run `jaco volume remove`")]
     OtherOptions { name: String },
-    #[error("the external volume {name:?} does not exist on this node")]
+    #[error("external volume {name:?} does not exist on this node")]
     ExternalMissing { name: String },
 }
 
@@ -127,7 +131,7 @@ pub(crate) enum MissingData {
     /// The local copy is outdated or missing, as reported by [`jaco_types::VolumeCopy::objection`].
     #[error("{objection}")]
     InvalidCopy { objection: String },
-    #[error("the volume {volume} is on another node; {ways_out}")]
+    #[error("volume {volume} is on another node; {ways_out}")]
     Elsewhere { volume: String, ways_out: String },
     /// The node was restored from a snapshot, and no operator has accepted its data yet.
     #[error("{}", NodeMark::why_data_waits(hostname))]

@@ -116,7 +116,7 @@ impl Files {
                 // A node without a leader must still start its containers. It reports the volume once there is a
                 // leader.
                 if let Err(error) = self.report_volume(&spec.engine_volume(key)).await {
-                    tracing::debug!(replica = %replica.id, %error, "a volume is not recorded as written yet");
+                    tracing::debug!(replica = %replica.id, %error, "cannot record the volume as written yet");
                 }
             }
         }
@@ -206,7 +206,7 @@ impl Files {
             let is_seed = matches!(operation, Operation::Seed(_));
             let written = helper.write(index, operation, pieces_of(archive)).await;
             let seeded = written.map_err(|error| UserError {
-                message: format!("{} cannot be written: {}", ledger.path, error.message),
+                message: format!("cannot write {}: {}", ledger.path, error.message),
                 ..error
             })?;
             let copy_stamp =

@@ -100,7 +100,8 @@ impl Files {
         self.engine.create_volume(NewVolume { name: aside, labels, options: None }).await?;
         self.copy_into(&location, source, room).await.map_err(|error| UserError {
             message: format!(
-                "nothing was changed, since the present content cannot be kept: {}; `--discard` restores without that",
+                "cannot save the current content, so nothing was changed: {}; use `--discard` to restore without \
+                 saving it",
                 error.message
             ),
             ..error

@@ -32,7 +32,7 @@ impl Layout {
             || !Layout::is_in_memory(&self.secrets)
         {
             return Err(io::Error::other(format!(
-                "{} must be on a tmpfs and belong to jacod's user",
+                "{} must be on a tmpfs and owned by the user that runs jacod",
                 self.secrets.display()
             )));
         }

@@ -154,7 +154,7 @@ impl NodeImages {
             if images.make_copy(&needed).await.is_err()
                 && let Err(error) = self.store_stand_in(images, &name, pin).await
             {
-                tracing::warn!(image = %name, %error, "the engine has not handed an image to the image store");
+                tracing::warn!(image = %name, %error, "cannot push the image from Docker to the image store");
             }
             // Try only once, because Docker has to compress the image for each attempt.
             self.ledger.change(|entries| entries.get_mut(&name).map(|entry| entry.waits_for_store = false)).await;

@@ -68,7 +68,7 @@ impl Ledger {
             && let Some(path) = self.path.clone()
             && let Ok(Err(error)) = tokio::task::spawn_blocking(move || replace(&path, &after)).await
         {
-            tracing::warn!(%error, "the list of the images that JACO has brought cannot be written");
+            tracing::warn!(%error, "cannot write the list of images that JACO manages");
         }
         result
     }

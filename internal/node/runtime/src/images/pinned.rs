@@ -125,7 +125,7 @@ impl NodeImages {
             }
         }
         if let (Err(error), Some(reference), false) = (&result, &pinned.at_registry, is_rate_limited) {
-            tracing::debug!(image = %reference, %error, "the image store lacks the image; the engine asks its registry");
+            tracing::debug!(image = %reference, %error, "cannot pull the image through the image store; pulling from its registry");
             self.pull(reference, Some(&pinned.digest), platform, login, progress).await?;
             result = Ok(self.adopt(pinned, reference).await?);
         }
@@ -133,7 +133,7 @@ impl NodeImages {
         // A cleanup during the pull would not have found the name, and may have dropped its entry.
         self.ledger.change(|entries| _ = entries.entry(pinned.name.clone()).or_insert_with(|| pinned.entry())).await;
         if let Err(error) = self.move_tag(pinned).await {
-            tracing::warn!(image = %pinned.name, %error, "the image is here, but has not got its tag");
+            tracing::warn!(image = %pinned.name, %error, "pulled the image, but cannot tag it");
         }
         Ok(())
     }

@@ -40,7 +40,7 @@ async fn feed(mut input: ExecInput, mut inputs: Inputs, handle: ExecHandle) {
             Input::Bytes(bytes) => drop(input.write_all(&bytes).await),
             Input::Size(size) => {
                 if let Err(error) = handle.resize(size).await {
-                    tracing::debug!(%error, "the terminal of a command keeps its size");
+                    tracing::debug!(%error, "cannot resize the exec terminal");
                 }
             }
         }

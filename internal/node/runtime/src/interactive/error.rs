@@ -8,11 +8,14 @@ use crate::engine::EngineError;
 #[derive(Debug, thiserror::Error)]
 pub(super) enum InteractiveError {
     /// Docker has no call to cancel an exec.
-    #[error("{0}; it may still run the command")]
+    #[error("{0}; the command may still run")]
     StartTimedOut(EngineError),
-    #[error("{replica} has no address of its own now; with `network_mode`, name the service whose network it shares")]
+    #[error(
+        "replica {replica} currently has no IP address of its own; if it uses `network_mode`, specify the service \
+         whose network it shares"
+    )]
     NoAddress { replica: String },
-    #[error("port {port} of the container: {error}")]
+    #[error("connection to container port {port} failed: {error}")]
     Connection { port: u16, error: std::io::Error },
 }
 

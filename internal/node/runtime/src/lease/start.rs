@@ -28,25 +28,25 @@ pub(crate) struct StartRight {
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum StartDenied {
     /// There is no lease, or it expires too soon.
-    #[error("this node's lease does not cover a start")]
+    #[error("this node's lease is missing or expires too soon to start an exclusive replica")]
     NoLease,
     /// The linearizable read failed.
-    #[error("the slot cannot be read from the cluster")]
+    #[error("cannot read the exclusive slot from the cluster")]
     Unread(#[source] ProposeError),
     /// The cluster did not respond in time.
-    #[error("the slot was not read from the cluster within {} s", READ_LIMIT.as_secs())]
+    #[error("reading the exclusive slot from the cluster timed out after {} s", READ_LIMIT.as_secs())]
     TimedOut,
     /// No node owns the slot, and only the leader may assign it.
-    #[error("nobody has the slot")]
+    #[error("the exclusive slot is not assigned to any node")]
     Free,
     /// Another node owns the slot.
-    #[error("the slot belongs to node {owner} now")]
+    #[error("the exclusive slot is assigned to node {owner}")]
     Elsewhere {
         /// The owning node.
         owner: NodeId,
     },
     /// The container was created for an earlier epoch of the slot.
-    #[error("the slot is of epoch {held} now, and the container of {made:?}")]
+    #[error("the exclusive slot is in epoch {held}, but the container was created for epoch {made:?}")]
     OtherEpoch {
         /// The slot's epoch.
         held: u64,
@@ -54,7 +54,7 @@ pub(crate) enum StartDenied {
         made: Option<u64>,
     },
     /// The container may take longer to stop than the cluster waits before it reassigns the slot.
-    #[error("the container may take {wanted:?} to stop, and the slot allows {allowed:?}")]
+    #[error("the container may take {wanted:?} to stop, but the exclusive slot allows only {allowed:?}")]
     TakesTooLong {
         /// The container's stop timeout.
         wanted: Duration,

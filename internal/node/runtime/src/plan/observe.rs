@@ -183,7 +183,7 @@ fn status(
         return status;
     }
     if current.is_some_and(|current| !serves && world.facts.is_on_held_volume(current)) {
-        return Status::because(ReplicaState::Pending, "it is stopped while its volume is copied");
+        return Status::because(ReplicaState::Pending, "the container is stopped while its volume is being copied");
     }
     if memory.is_exhausted() && memory.problem.is_none() && !serves {
         return exhausted(memory);
@@ -205,16 +205,19 @@ fn up(world: &World<'_>, memory: &Memory, current: &Container, on_its_way: Repli
     if current.health == Some(Health::Unhealthy) {
         return Status {
             details: ending_details(memory),
-            ..Status::because(ReplicaState::Degraded, "the health check fails")
+            ..Status::because(ReplicaState::Degraded, "the health check is failing")
         };
     }
     if memory.withdrawing.contains_key(&current.id) {
         let is_shutdown = world.facts.shutdown_since_ms.is_some();
-        let why = if is_shutdown { "its node is shutting down" } else { "the container is being restarted" };
+        let why = if is_shutdown { "the node is shutting down" } else { "the container is being restarted" };
         return Status::because(ReplicaState::Degraded, why);
     }
     if current.health == Some(Health::Unready) {
-        return Status::because(ReplicaState::Degraded, format!("it is not ready: {}", current.health_output));
+        return Status::because(
+            ReplicaState::Degraded,
+            format!("the container is not ready: {}", current.health_output),
+        );
     }
     if current.health == Some(Health::Starting) {
         let mut details = BTreeMap::from([(AWAITS_HEALTH_DETAIL.to_owned(), "true".to_owned())]);
@@ -223,7 +226,7 @@ fn up(world: &World<'_>, memory: &Memory, current: &Container, on_its_way: Repli
         if current.last_health_at_ms.is_none() && !current.health_output.is_empty() {
             details.insert("health_output".to_owned(), current.health_output.clone());
         }
-        return Status { details, ..Status::because(on_its_way, "it has started, and is not healthy yet") };
+        return Status { details, ..Status::because(on_its_way, "the container has started, but is not healthy yet") };
     }
     if !is_serving(current, world.facts.now) {
         return Status::plain(on_its_way);
@@ -232,11 +235,14 @@ fn up(world: &World<'_>, memory: &Memory, current: &Container, on_its_way: Repli
     if memory.flapping(world.facts.now) && world.facts.now.wall_ms.saturating_sub(since) < SUSTAINED_MS {
         return Status::because(
             ReplicaState::Degraded,
-            "it failed several times within a minute and is held back for 10 s",
+            "the container failed several times within a minute, and receives no traffic until it has run for 10 s",
         );
     }
     if let Some(port) = memory.closed_port(current).map(|closed| closed.port) {
-        let text = format!("port {port} of its route accepts no connection; it must listen there on all addresses");
+        let text = format!(
+            "the container does not accept connections on route port {port}; it must listen on that port on all \
+             addresses"
+        );
         return Status::because(ReplicaState::Running, text);
     }
     Status::plain(ReplicaState::Running)
@@ -245,7 +251,10 @@ fn up(world: &World<'_>, memory: &Memory, current: &Container, on_its_way: Repli
 /// Returns the status of an exclusive replica on a node that has no guard and therefore never starts it.
 fn unguarded(permits: &ExclusivePermits) -> Status {
     let reason = permits.unguarded.as_deref().unwrap_or_default();
-    Status::because(ReplicaState::Pending, format!("its node has no guard for exclusive containers: {reason}"))
+    Status::because(
+        ReplicaState::Pending,
+        format!("the guard for exclusive containers is unavailable on the node: {reason}"),
+    )
 }
 
 fn ending_details(memory: &Memory) -> BTreeMap<String, String> {
@@ -256,49 +265,50 @@ fn given_up(memory: &Memory) -> Status {
     let mut details = ending_details(memory);
     details.insert(jaco_types::FINAL_DETAIL.to_owned(), "true".to_owned());
     let is_cut_off = memory.ending.as_ref().is_some_and(|ending| ending.is_cut_off);
-    let how = if is_cut_off { "a signal has cut it off" } else { "its process failed" };
+    let how = if is_cut_off { "the container was stopped by a signal" } else { "the container failed" };
     let how = memory.problem.as_ref().map_or(how, |problem| &problem.message);
     Status {
         code: Some(ErrorCode::RestartExhausted),
         details,
         ..Status::because(
             ReplicaState::Failed,
-            format!("{how}, and its restart policy allows no more attempts before the next apply"),
+            format!("{how}, and the restart policy allows no more attempts until the next apply"),
         )
     }
 }
 
 fn exhausted(memory: &Memory) -> Status {
     let how = match &memory.ending {
-        Some(ending) if ending.oom_killed => "it ran out of memory the last time",
+        Some(ending) if ending.oom_killed => "the last run ran out of memory",
         Some(ending) if ending.exit_code == Some(0) => {
-            "it ended with 0; if it is to run only once, write `restart: \"no\"`"
+            "it exited with code 0; if it should run only once, set `restart: \"no\"`"
         }
-        Some(ending) if ending.exit_code.is_some() => "its process ended the last time",
-        Some(_) => "its health check failed the last time",
+        Some(ending) if ending.exit_code.is_some() => "the last run exited",
+        Some(_) => "the last run failed its health check",
         None => "see the logs",
     };
     let mut details = ending_details(memory);
     let next = match memory.next_attempt_ms {
         Some(at_ms) => {
             let at = humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_millis(at_ms)).to_string();
-            let text = format!("the next attempt is at {at}");
+            let text = format!("next attempt at {at}");
             details.insert("next_attempt".to_owned(), at);
             text
         }
-        None => "it is being tried again".to_owned(),
+        None => "retrying now".to_owned(),
     };
     Status {
         state: ReplicaState::Failed,
         code: Some(ErrorCode::RestartExhausted),
-        message: Some(format!("it failed {} times in a row ({how}); {next}", memory.failures)),
+        message: Some(format!("the container failed {} times in a row ({how}); {next}", memory.failures)),
         details,
     }
 }
 
 fn ended(memory: &Memory) -> Status {
     if memory.cut_off_at.is_some() {
-        let text = "a signal has cut it off; it runs again if the engine is shutting down, and fails otherwise";
+        let text = "the container was stopped by a signal; it is restarted if Docker is shutting down, and marked \
+                    as failed otherwise";
         return Status::because(ReplicaState::Pending, text);
     }
     match &memory.ending {
@@ -306,14 +316,14 @@ fn ended(memory: &Memory) -> Status {
             state: ReplicaState::Failed,
             code: Some(ErrorCode::ContainerExited),
             message: Some(
-                if ending.oom_killed { "its process was out of memory and ended" } else { "its process ended" }
+                if ending.oom_killed { "the container ran out of memory and exited" } else { "the container exited" }
                     .to_owned(),
             ),
             details: ending_details(memory),
         },
         Some(_) if memory.failures > 0 => Status {
             details: ending_details(memory),
-            ..Status::because(ReplicaState::Degraded, "the health check failed and it is being restarted")
+            ..Status::because(ReplicaState::Degraded, "the health check failed, and the container is being restarted")
         },
         Some(_) | None => Status::plain(ReplicaState::Pending),
     }
@@ -342,7 +352,7 @@ fn waiting_for(dependencies: &[ServiceName]) -> Option<Status> {
     (!names.is_empty()).then(|| Status {
         state: ReplicaState::Pending,
         code: Some(ErrorCode::DependsOnUnmet),
-        message: Some(format!("it waits for {names}")),
+        message: Some(format!("waiting for {names}")),
         details: BTreeMap::from([("waiting_on".to_owned(), names)]),
     })
 }

@@ -28,15 +28,15 @@ pub(crate) fn over_network() -> Attempt {
 async fn attempt(address: IpAddr, check: &Check) -> Result<(), String> {
     let limit = Duration::from_millis(check.timeout_ms);
     let problem = match timeout(limit, ask(SocketAddr::new(address, check.port), check)).await {
-        Err(_elapsed) => format!("no answer within {limit:?}"),
+        Err(_elapsed) => format!("no response within {limit:?}"),
         Ok(Err(error)) => error.kind().to_string(),
         Ok(Ok(None)) => return Ok(()),
         Ok(Ok(Some((stream, status)))) => {
             let _rest = timeout(REST_TIME, tokio::io::copy(&mut stream.take(REST_BYTES), &mut tokio::io::sink())).await;
             match status {
                 Some(200..400) => return Ok(()),
-                Some(status) => format!("status {status}"),
-                None => "the answer is not HTTP/1; use `tcp`".to_owned(),
+                Some(status) => format!("HTTP status {status}"),
+                None => "the response is not HTTP/1; use a `tcp` check instead".to_owned(),
             }
         }
     };

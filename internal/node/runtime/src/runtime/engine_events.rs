@@ -44,7 +44,7 @@ pub(super) async fn follow(shared: Arc<Shared>, cluster_id: String, updates: mps
                 let mut events = engine.events(label::CLUSTER_ID, &cluster_id, since);
                 // Containers must run even if Docker cannot return its event history.
                 let past = engine.past(label::CLUSTER_ID, &cluster_id).await;
-                let past = past.inspect_err(|error| tracing::debug!(%error, "the engine's past is not known"));
+                let past = past.inspect_err(|error| tracing::debug!(%error, "cannot read Docker's event history"));
                 if updates.send(EngineUpdate::Up(version, past.unwrap_or_default())).await.is_err() {
                     return;
                 }
@@ -58,7 +58,7 @@ pub(super) async fn follow(shared: Arc<Shared>, cluster_id: String, updates: mps
                             }
                         }
                         Ok(Some(Err(error))) => break (error.to_string(), engine.ping().await),
-                        Ok(None) => break ("the engine closed its event stream".to_owned(), engine.ping().await),
+                        Ok(None) => break ("Docker closed the event stream".to_owned(), engine.ping().await),
                         Err(_) => {
                             if let Err(error) = engine.ping().await {
                                 break (error.to_string(), Err(error));

@@ -46,7 +46,7 @@ impl Runtime {
     /// hangs fails with [`EngineError::Timeout`].
     pub async fn exec(&self, container: &str, command: ExecCommand) -> Result<Execution, EngineError> {
         if !self.shared.is_of_cluster(container).await? {
-            let message = format!("this node has no container {container} of this cluster");
+            let message = format!("container {container} of this cluster does not exist on this node");
             return Err(EngineError::NotFound { message });
         }
         let engine = Arc::clone(&self.shared.runner.engine);
@@ -58,7 +58,7 @@ impl Runtime {
                 Ok(()) => {}
                 Err(hung @ EngineError::Timeout { .. }) => return Err(hung),
                 // Not an error: the command may already have exited, and it also works with a different size.
-                Err(error) => tracing::debug!(%error, "the terminal of a command keeps its first size"),
+                Err(error) => tracing::debug!(%error, "cannot set the initial size of the exec terminal"),
             }
         }
         let process = match handle.engine.exec_process(&handle.id).await {
@@ -66,7 +66,7 @@ impl Runtime {
             Err(hung @ EngineError::Timeout { .. }) => return Err(hung),
             // The container may have been removed in the meantime. The command's output and exit code then show that.
             Err(error) => {
-                tracing::debug!(%error, "the process of a command is not known");
+                tracing::debug!(%error, "cannot determine the PID of the exec process");
                 None
             }
         };

@@ -32,7 +32,7 @@ impl Drop for HangUp {
             // Docker makes each exec a process group leader. The command may already have exited, so an error is only
             // logged.
             if let Err(error) = kill_process_group(process, Signal::HUP) {
-                tracing::debug!(%error, "a command goes on without its caller");
+                tracing::debug!(%error, "cannot send SIGHUP to the exec process of a disconnected client");
             }
         }
     }

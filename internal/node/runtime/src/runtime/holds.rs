@@ -17,8 +17,8 @@ const JOB_LIMIT: Duration = Duration::from_hours(2);
 const STOP_LIMIT: Duration = Duration::from_secs(300);
 
 /// Returns the error for a lock that timed out in this state.
-fn not_held(hold: &Hold) -> VolumeError {
-    match hold {
+fn not_held(state: &Hold) -> VolumeError {
+    match state {
         Hold::Awaiting(task) => VolumeError::TaskGoesOn { task: task.to_string(), limit: JOB_LIMIT },
         Hold::Settling | Hold::Settled(_) => VolumeError::NotSettled { limit: STOP_LIMIT },
         Hold::Requested | Hold::Stopping | Hold::Idle => VolumeError::NotStopped { limit: STOP_LIMIT },
@@ -66,15 +66,15 @@ impl Runtime {
             match &known {
                 Hold::Requested => {}
                 Hold::Awaiting(task) => {
-                    report(&format!("waiting for {task} to end, with its services running"));
+                    report(&format!("waiting for {task} to finish; the services keep running"));
                     deadline = begun + JOB_LIMIT;
                 }
                 Hold::Stopping => {
-                    report("stopping its services");
+                    report("stopping the services that mount the volume");
                     deadline = Instant::now() + STOP_LIMIT;
                 }
                 Hold::Settling => {
-                    report("waiting for a container that starts or stops");
+                    report("waiting for a container to finish starting or stopping");
                     deadline = Instant::now() + STOP_LIMIT;
                 }
                 Hold::Settled(containers) => return Ok((intervention, containers.clone())),

@@ -29,7 +29,7 @@ impl Shared {
         transaction.check_absent::<LatePin>(pin.key()).put(pin);
         // A node without a leader must still start its replicas. A later pull pins the digest.
         if let Err(error) = jaco_state::commit(&*self.store, transaction).await {
-            tracing::warn!(image = %service.container.image, %error, "the image that was pulled is not pinned");
+            tracing::warn!(image = %service.container.image, %error, "cannot pin the digest of the pulled image");
             return Ok(());
         }
         // Another node may have pinned a different digest first.

@@ -39,7 +39,10 @@ impl Runtime {
             // Do not include the command's output, because a dump may print anything.
             let id = &wanted.desired.id;
             let with_replica = |error: UserError| UserError {
-                message: format!("{} in {id}; to see why, run that command in `jaco exec -it {id} sh`", error.message),
+                message: format!(
+                    "replica {id}: {}; to see why, run the command in `jaco exec -it {id} sh`",
+                    error.message
+                ),
                 ..error
             };
             self.shared

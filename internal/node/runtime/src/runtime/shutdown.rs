@@ -56,7 +56,7 @@ impl Runtime {
         let Ok(Ok(Shutdown::Stopping { grace, .. })) = answer.map(|found| found.map(|state| *state)) else { return };
         let over = state.wait_for(|state| matches!(state, Shutdown::Over { .. }));
         if tokio::time::timeout(grace.saturating_add(BESIDE_GRACE), over).await.is_err() {
-            tracing::warn!("not all containers have stopped; the engine ends the others");
+            tracing::warn!("some containers did not stop in time; Docker will stop them");
         }
     }
 }

@@ -89,7 +89,7 @@ impl Runtime {
     /// Errors: `conflict` after an hour.
     pub async fn until_volume_is_free(&self, name: &str, report: impl Fn(&str)) -> Result<(), UserError> {
         let Err(busy) = self.lock_volume(name) else { return Ok(()) };
-        report("waiting for a backup or another command on the volume");
+        report("waiting for a backup or another command that is using the volume");
         let free = tokio::time::timeout(LOCK_TIMEOUT, self.shared.runner.files.volume_commands.lock(name)).await;
         free.map(drop).map_err(|_| busy.into())
     }

@@ -28,7 +28,7 @@ const LONGEST_PAUSE: Duration = Duration::from_hours(6);
 pub(super) fn request(target: &Target, mut url: Url, message: &Message) -> Result<Request, String> {
     let body = match target.service {
         Service::Heartbeat => return Ok(Request::get(url)),
-        Service::Mail => return Err("mail is not sent over HTTP".to_owned()),
+        Service::Mail => return Err("email cannot be sent over HTTP".to_owned()),
         Service::Webhook => message.json(),
         Service::Slack => {
             let text = with_title(message, SLACK_CHARACTERS, for_slack);
@@ -91,19 +91,19 @@ pub(super) fn outcome(service: Service, reply: &Reply) -> Result<(), Undelivered
     match reply.status.as_u16() {
         // This is how hosted Healthchecks responds for a check that does not exist.
         200 if service == Service::Heartbeat && reply.body.starts_with(b"OK (not found)") => {
-            Err(Undelivered::Refused("it knows no check with this URL".to_owned()))
+            Err(Undelivered::Refused("the service has no check with this URL".to_owned()))
         }
         200..=299 => Ok(()),
         400 if service == Service::Telegram
             && let Some(chat) = new_chat(reply) =>
         {
             Err(Undelivered::Refused(format!(
-                "{reason}: the group has become a supergroup; add the target again with --chat={chat}"
+                "{reason}: the group was converted to a supergroup; add the target again with --chat={chat}"
             )))
         }
         408 | 429 | 500..=599 => Err(Undelivered::Later(reason, reply.pause.max(pause_in_body(reply)))),
         // Discord bans addresses that keep calling a deleted webhook.
-        404 if service == Service::Discord => Err(Undelivered::Gone(format!("{reason}, so its webhook was deleted"))),
+        404 if service == Service::Discord => Err(Undelivered::Gone(format!("{reason}: the webhook was deleted"))),
         _ => Err(Undelivered::Refused(reason)),
     }
 }
@@ -206,7 +206,7 @@ mod tests {
                 Reply { status: status.try_into().unwrap(), pause: pause.map(Duration::from_secs), body: body.into() };
             format!("{:?}", outcome(service, &reply))
         };
-        let busy = |pause| format!("Err(Later(\"it answers 429 Too Many Requests\", {pause}))");
+        let busy = |pause| format!("Err(Retryable(\"it answers 429 Too Many Requests\", {pause}))");
         assert_eq!(answer(Service::Slack, 429, Some(30), "inner"), busy("Some(30s)"));
         assert_eq!(answer(Service::Discord, 429, Some(64), r#"{"retry_after": 64.5}"#), busy("Some(64.5s)"));
         assert_eq!(
@@ -214,14 +214,14 @@ mod tests {
             busy("Some(21600s)")
         );
         assert_eq!(answer(Service::Ntfy, 429, None, r#"{"code": 42901}"#), busy("None"));
-        assert_eq!(answer(Service::Slack, 404, None, "inner"), "Err(Refused(\"it answers 404 Not Found\"))");
+        assert_eq!(answer(Service::Slack, 404, None, "inner"), "Err(Rejected(\"it answers 404 Not Found\"))");
         assert!(answer(Service::Discord, 404, None, "").starts_with("Err(Gone("));
         assert!(
-            answer(Service::Webhook, 302, None, "").contains("Refused(\"it answers 302 Found, and redirects are not")
+            answer(Service::Webhook, 302, None, "").contains("Rejected(\"it answers 302 Found, and redirects are not")
         );
         assert_eq!(answer(Service::Discord, 204, None, ""), "Ok(())");
         assert_eq!(answer(Service::Heartbeat, 200, None, "OK"), "Ok(())");
-        assert!(answer(Service::Heartbeat, 200, None, "OK (not found)").contains("Refused(\"it knows no check"));
+        assert!(answer(Service::Heartbeat, 200, None, "OK (not found)").contains("Rejected(\"it knows no check"));
         let moved = r#"{"ok": false, "parameters": {"migrate_to_chat_id": -1001234}}"#;
         assert!(answer(Service::Telegram, 400, None, moved).contains("--chat=-1001234"));
     }

@@ -33,7 +33,7 @@ pub(super) async fn send(target: &Target, url: &Url, message: &Message) -> Resul
         };
         Ok::<Result<_, lettre::transport::smtp::Error>, String>(talk.await)
     };
-    let late = |_| format!("no answer for {} s", TIME_LIMIT.as_secs());
+    let late = |_| format!("no response within {} s", TIME_LIMIT.as_secs());
     match timeout(TIME_LIMIT, Box::pin(sent)).await.map_err(late)?? {
         Ok(mut connection) => {
             // The server has accepted the email, whether or not this succeeds.
@@ -48,17 +48,19 @@ pub(super) async fn send(target: &Target, url: &Url, message: &Message) -> Resul
 fn undelivered(error: &lettre::transport::smtp::Error) -> Undelivered {
     let Some(code) = error.status().map(u16::from) else {
         if error.is_client() {
-            return Undelivered::Refused("it offers no login with a password, or takes no such address".to_owned());
+            return Undelivered::Refused(
+                "the server does not offer password authentication, or does not support the address".to_owned(),
+            );
         }
-        return Undelivered::Later("the connection has broken, or it speaks no SMTP".to_owned(), None);
+        return Undelivered::Later("the connection was lost, or the server does not speak SMTP".to_owned(), None);
     };
     let meaning = match code {
-        530 => ": it wants a login or TLS",
-        534 | 535 => ": it refuses the login; a server that takes only OAuth needs an SMTP relay",
-        550..=554 => ": it refuses the sender, a recipient or the mail",
+        530 => ": it requires authentication or TLS",
+        534 | 535 => ": it rejected the credentials; a server that supports only OAuth needs an SMTP relay",
+        550..=554 => ": it rejected the sender, a recipient or the message",
         _ => "",
     };
-    let reason = format!("it answers {code}{meaning}");
+    let reason = format!("the server responded with {code}{meaning}");
     if error.is_permanent() { Undelivered::Refused(reason) } else { Undelivered::Later(reason, None) }
 }
 
@@ -71,7 +73,7 @@ fn compose(target: &Target, message: &Message) -> Result<lettre::Message, String
     let builder = lettre::Message::builder().from(from).subject(message.title()).message_id(Some(id));
     let builder = recipients.into_iter().fold(builder, |builder, to| builder.to(to));
     let mail = builder.raw_header(automatic).header(ContentType::TEXT_PLAIN).body(message.text(usize::MAX, str::len));
-    mail.map_err(|error| format!("the mail cannot be made: {error}"))
+    mail.map_err(|error| format!("cannot build the email: {error}"))
 }
 
 #[cfg(test)]
@@ -120,7 +122,7 @@ mod tests {
             deliver("smtp://HOST?tls=off", &["220 hi", "250 ok", "250 ok", "250 ok", "354 go", "250 ok"]).await;
         assert!(outcome == "Ok(())" && read.contains("Subject: [prod] c is down\r\n"), "{outcome}: {read}");
         for (answer, expected) in
-            [("451 inner", "Later(\"it answers 451\""), ("550 inner", "Refused(\"it answers 550:")]
+            [("451 inner", "Retryable(\"it answers 451\""), ("550 inner", "Rejected(\"it answers 550:")]
         {
             let (outcome, _) = deliver("smtp://HOST?tls=off", &["220 hi", "250 ok", "250 ok", answer]).await;
             assert!(outcome.contains(expected) && !outcome.contains("inner"), "{outcome}");

@@ -61,12 +61,12 @@ async fn ask_for_tls(stream: &mut TcpStream, own_name: &ClientId) -> io::Result<
     let (reader, mut writer) = stream.split();
     let mut answers = BufReader::new(reader.take(ANSWER_BYTES));
     for (command, code, complaint) in [
-        (String::new(), "220", "it does not greet as a mail server; port 465 needs smtps://"),
-        (format!("EHLO {own_name}\r\n"), "250", "it refuses EHLO"),
+        (String::new(), "220", "the server sent no SMTP greeting; port 465 requires smtps://"),
+        (format!("EHLO {own_name}\r\n"), "250", "the server rejected EHLO"),
         (
             "STARTTLS\r\n".to_owned(),
             "220",
-            "it does not offer STARTTLS; for a server without TLS end the URL with ?tls=off",
+            "the server does not offer STARTTLS; for a server without TLS, end the URL with ?tls=off",
         ),
     ] {
         writer.write_all(command.as_bytes()).await?;

@@ -29,10 +29,10 @@ const SILENCE_AT_END: Duration = Duration::from_secs(1);
 /// How long to skip possibly replayed lines while searching for the last stored line.
 const LONGEST_REPLAY: Duration = Duration::from_secs(1);
 
-const NOT_IN_ENGINE: &str = "the engine's own log did not have them any more";
-const ROTATED: &str = "the engine has rotated its log while the node was behind";
-const POSITION_LOST: &str = "the node has lost its note of which of them it had stored, as in a power cut";
-const CLOCK_SET_BACK: &str = "the clock was set back, and the engine's own log did not have the last stored line";
+const NOT_IN_ENGINE: &str = "they were no longer in Docker's log";
+const ROTATED: &str = "Docker rotated its log while the node was catching up";
+const POSITION_LOST: &str = "the node lost its read position, for example in a power failure";
+const CLOCK_SET_BACK: &str = "the clock was set back, and the last stored line was no longer in Docker's log";
 
 /// How a read ended.
 enum Ended {

@@ -34,10 +34,10 @@ impl Outcome {
         };
         let reason = reply.status_text();
         match reply.status.as_u16() {
-            200..=299 if has_rejections(&reply) => Outcome::Refused("it has refused some lines".to_owned()),
+            200..=299 if has_rejections(&reply) => Outcome::Refused("the server rejected some lines".to_owned()),
             200..=299 => Outcome::Taken,
             413 if lines > 1 => Outcome::TooLarge,
-            400 | 413 | 422 => Outcome::Refused(format!("{reason}, and those lines are not sent again")),
+            400 | 413 | 422 => Outcome::Refused(format!("{reason}; the rejected lines are not retried")),
             429 | 502..=504 => Outcome::Later { reason, pause: reply.pause },
             _ => Outcome::Later { reason, pause: Some(PAUSE_FOR_OPERATOR) },
         }

@@ -29,12 +29,13 @@ impl ExportSettings {
         // The configuration is included in every debug bundle.
         if login(&url).is_some() || url.query().is_some() {
             return Err(
-                "the URL must have no password and no query; put them into `headers_file` as headers".to_owned()
+                "the URL must not contain credentials or a query string; put them in `headers_file` as headers"
+                    .to_owned(),
             );
         }
         if url.path() == "/" {
-            return Err("the URL lacks its path: /otlp/v1/logs for Loki, /insert/opentelemetry/v1/logs for \
-                        VictoriaLogs, /v1/logs for a collector"
+            return Err("the URL has no path; use /otlp/v1/logs for Loki, /insert/opentelemetry/v1/logs for \
+                        VictoriaLogs, or /v1/logs for a collector"
                 .to_owned());
         }
         Ok(url)
@@ -67,7 +68,7 @@ async fn read(key: &str, path: Option<&Path>) -> Result<String, String> {
     let mut text = String::new();
     let Some(path) = path else { return Ok(text) };
     let read = async { tokio::fs::File::open(path).await?.take(MAX_FILE_BYTES).read_to_string(&mut text).await };
-    read.await.map_err(|error| format!("the user of jacod cannot read {key} {}: {error}", path.display()))?;
+    read.await.map_err(|error| format!("cannot read {key} {} as the jacod user: {error}", path.display()))?;
     Ok(text)
 }
 
@@ -83,7 +84,8 @@ fn parse_headers(text: &str) -> Result<HeaderMap, String> {
         let header = line.split_once(':').and_then(|(name, value)| {
             Some((name.trim().parse::<HeaderName>().ok()?, value.trim().parse::<HeaderValue>().ok()?))
         });
-        let (name, value) = header.ok_or_else(|| format!("line {number} of headers_file is not `Name: value`"))?;
+        let (name, value) =
+            header.ok_or_else(|| format!("line {number} of headers_file is not in the form `Name: value`"))?;
         headers.append(name, value);
     }
     Ok(headers)

@@ -44,6 +44,6 @@ impl Client {
             replica => replica.to_owned(),
         };
         let time = humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_nanos(gap.ts_ns));
-        format!("lines of {subject} up to {time} are missing: {}", gap.line)
+        format!("log lines of {subject} up to {time} are missing: {}", gap.line)
     }
 }

@@ -55,7 +55,7 @@ pub(super) fn open(
         v1::LogsResponse { event: Some(Event::Lines(v1::LogLines { lines, cursor: None })) }
     };
     let named = move |error: UserError| UserError {
-        message: format!("the logs of {id} cannot be read: {}", error.message),
+        message: format!("cannot read the logs of {id}: {}", error.message),
         ..error
     };
     Some(lines.map_ok(searched).map_err(named).boxed())

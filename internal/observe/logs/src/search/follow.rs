@@ -141,7 +141,7 @@ impl Following {
             return;
         }
         let warning = if error.code == ErrorCode::Unreachable {
-            "it does not answer; its lines follow when it does".to_owned()
+            "the node is not responding; its lines will be shown when it responds again".to_owned()
         } else {
             error.message
         };

@@ -47,7 +47,7 @@ impl Feed {
                     continue;
                 }
                 Ok(Some(Err(error))) => error.message,
-                Err(_) => "it has stopped answering".to_owned(),
+                Err(_) => "the node stopped responding".to_owned(),
             };
             return client.outbox.warn(&self.host, format!("lines are missing: {problem}")).await;
         }

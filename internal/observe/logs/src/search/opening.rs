@@ -44,7 +44,7 @@ pub(super) async fn open(asked: &Asked) -> Opened {
     let view = asked.logs.parts().store.view();
     let own = asked.logs.parts().node;
     let down = view.list::<Node>().filter(|node| node.id != own && is_down(&view, node.id));
-    let mut missing = BTreeMap::from_iter(down.map(|node| (node.id, "it is down".to_owned())));
+    let mut missing = BTreeMap::from_iter(down.map(|node| (node.id, "the node is down".to_owned())));
     // The nodes must know whose copies to return, so all of them are queried again when one turns out to be missing.
     let answers = loop {
         let mut nodes = Vec::from_iter(view.list::<Node>().filter(|node| !missing.contains_key(&node.id)));
@@ -61,7 +61,8 @@ pub(super) async fn open(asked: &Asked) -> Opened {
         let known = missing.len();
         for (node, answer) in &answers {
             if let Some(error) = answer.as_ref().err().filter(|error| !has_no_stored_logs(error)) {
-                let reason = if error.code == ErrorCode::Unreachable { "it does not answer" } else { &error.message };
+                let reason =
+                    if error.code == ErrorCode::Unreachable { "the node is not responding" } else { &error.message };
                 missing.insert(node.id, reason.to_owned());
             }
         }
@@ -105,10 +106,8 @@ fn is_thorough(asked: &Asked) -> bool {
 fn read_engine(asked: &Asked, view: &View, node: &Node, error: &UserError, opened: &mut Opened) {
     let is_older = error.code == ErrorCode::VersionIncompatible;
     if !is_older || is_thorough(asked) {
-        let reason = if is_older { "it runs a release without stored logs" } else { &error.message };
-        opened
-            .warnings
-            .push((node.hostname.to_string(), format!("only its present containers are searched: {reason}")));
+        let reason = if is_older { "the node runs a release that does not store logs" } else { &error.message };
+        opened.warnings.push((node.hostname.to_string(), format!("only existing containers are searched: {reason}")));
     }
     let since_ms = asked.request.search.as_ref().and_then(|search| search.from_ms);
     // Docker would apply the tail before the search has filtered the lines.
@@ -129,9 +128,9 @@ fn warn_of_missing(asked: &Asked, view: &View, node: &Node, reason: &str, lacks_
         return;
     }
     let warning = if has_copy {
-        format!("{reason}; its lines come from copies on other nodes, which may lack its last seconds")
+        format!("{reason}; its lines come from copies on other nodes, so the last few seconds may be missing")
     } else {
-        format!("{reason}; any lines that it has are missing")
+        format!("{reason}; any lines stored on it are missing")
     };
     opened.warnings.push((node.hostname.to_string(), warning));
     opened.warned_of.insert(node.id);

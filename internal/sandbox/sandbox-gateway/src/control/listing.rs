@@ -21,7 +21,7 @@ pub(super) fn page(
     let mut limit = MOST_IN_PAGE;
     sandboxes.retain(|sandbox| sandbox.state() != v1::sandbox::State::Stopped);
     for (name, value) in query {
-        let wrong = || Refusal::invalid(format!("`{name}` has a wrong value"));
+        let wrong = || Refusal::invalid(format!("invalid value for `{name}`"));
         match name.as_str() {
             "limit" => limit = value.parse::<usize>().map_err(|_| wrong())?.clamp(1, MOST_IN_PAGE),
             "order" if is_ascending => sandboxes.reverse(),

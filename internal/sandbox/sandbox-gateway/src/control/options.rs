@@ -23,7 +23,7 @@ pub(super) fn create(fields: Map<String, Value>) -> Result<v1::CreateSandboxRequ
             "secure" | "autoPauseMemory" => {}
             "autoPause" | "autoResume" | "pausedRetentionSeconds" => check_off(&name, &value, NO_PAUSE)?,
             "cpuCount" | "memoryMB" => check_off(&name, &value, "set `cpus` and `memory` in the template")?,
-            "mcp" | "iam" | "volumeMounts" => check_off(&name, &value, "leave it out")?,
+            "mcp" | "iam" | "volumeMounts" => check_off(&name, &value, "omit it")?,
             _ => return Err(unknown(&name)),
         }
     }
@@ -66,11 +66,11 @@ fn check_off(name: &str, value: &Value, advice: &str) -> Result<(), Refusal> {
     if [json!(false), json!([]), json!({}), json!({ "enabled": false })].contains(value) {
         return Ok(());
     }
-    Err(Refusal::invalid(format!("JACO does not offer `{name}`: {advice}")))
+    Err(Refusal::invalid(format!("JACO does not support `{name}`: {advice}")))
 }
 
 pub(super) fn unknown(name: &str) -> Refusal {
-    Refusal::invalid(format!("JACO does not know the option `{name:.80}`, and so cannot honour it; leave it out"))
+    Refusal::invalid(format!("JACO does not support the unknown option `{name:.80}`; omit it"))
 }
 
 #[cfg(test)]

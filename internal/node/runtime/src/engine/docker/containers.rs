@@ -40,7 +40,7 @@ impl EngineContainers for DockerEngine {
             let created = self.bounded("create container", LONG, call).await?;
             // These warnings are the only sign that Docker dropped a limit that the kernel does not support.
             for warning in created.warnings {
-                tracing::warn!(container = name, warning, "the engine has created the container with a warning");
+                tracing::warn!(container = name, warning, "Docker created the container with a warning");
             }
             Ok(created.id)
         }
@@ -111,7 +111,7 @@ impl EngineContainers for DockerEngine {
                     Ok(()) | Err(EngineError::Conflict { .. }) => {}
                     // Do not fail: a retry could not find the volume, because its container is gone.
                     Err(error) => {
-                        tracing::warn!(%volume, %error, "a volume that no container has any more is left behind")
+                        tracing::warn!(%volume, %error, "cannot remove an orphaned anonymous volume")
                     }
                 }
             }

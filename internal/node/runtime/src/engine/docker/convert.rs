@@ -45,7 +45,7 @@ pub(super) fn error(socket: &str, operation: &str, error: &Error) -> EngineError
             EngineError::Invalid { operation: operation.to_owned(), reason: message.clone() }
         }
         Error::APIVersionParseError {} => {
-            EngineError::Invalid { operation: operation.to_owned(), reason: "no API version in it".to_owned() }
+            EngineError::Invalid { operation: operation.to_owned(), reason: "missing API version".to_owned() }
         }
         Error::JsonSerdeError { err } => {
             EngineError::Invalid { operation: operation.to_owned(), reason: err.to_string() }
@@ -93,7 +93,7 @@ pub(super) fn image_info(answer: bollard::models::DistributionInspect) -> Result
     let is_digest = |digest: &String| digest.split_once(':').is_some_and(|(kind, hex)| is_word(kind) && is_word(hex));
     let digest = answer.descriptor.digest.filter(is_digest).ok_or_else(|| EngineError::Invalid {
         operation: "look up image".to_owned(),
-        reason: "no digest in it".to_owned(),
+        reason: "missing digest".to_owned(),
     })?;
     // Attestations in an image index have the OS `unknown`.
     let for_linux = answer.platforms.into_iter().filter(|platform| platform.os.as_deref() == Some("linux"));
@@ -106,7 +106,7 @@ pub(super) fn container(answer: ContainerInspectResponse) -> Result<Container, E
     let config = answer.config.unwrap_or_default();
     let id = answer.id.filter(|id| !id.is_empty()).ok_or_else(|| EngineError::Invalid {
         operation: "inspect".to_owned(),
-        reason: "the container has no id".to_owned(),
+        reason: "missing container ID".to_owned(),
     })?;
     let health = state.health.unwrap_or_default();
     let is_up = matches!(process_state(state.status), ProcessState::Running | ProcessState::Paused);
@@ -273,7 +273,7 @@ pub(super) fn event(event: EventMessage) -> Result<ContainerEvent, EngineError> 
     let actor = event.actor.unwrap_or_default();
     let container = actor.id.filter(|id| !id.is_empty()).ok_or_else(|| EngineError::Invalid {
         operation: "events".to_owned(),
-        reason: "an event names no container".to_owned(),
+        reason: "event without a container ID".to_owned(),
     })?;
     let action = event.action.unwrap_or_default();
     let at_ms = event.time_nano.map(|nanos| nanos.unsigned_abs() / 1_000_000);

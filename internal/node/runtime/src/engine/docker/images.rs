@@ -48,7 +48,8 @@ impl DockerEngine {
         let root = self.info().await.map(|info| info.layer_root.clone()).unwrap_or_default();
         until_below_floor(|| jaco_fs::disk_space(root.as_ref()).ok()).await;
         let message = format!(
-            "it was stopped, because it would fill the disk of {root}; make room there, or run `jaco image prune`"
+            "the pull was aborted because it would fill the disk that contains {root}; free up disk space, or run \
+             `jaco image prune`"
         );
         EngineError::Refused { status: EngineError::NO_ROOM, message }
     }

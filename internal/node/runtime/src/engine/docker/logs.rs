@@ -80,7 +80,7 @@ impl Log {
             let lost = |reason: String| EngineError::Unreachable { socket: self.socket.clone(), reason };
             match self.connection.read(&mut self.buffer).await.map_err(|error| lost(error.to_string()))? {
                 0 if self.buffer.is_empty() => return Ok(None),
-                0 if has_frames => return Err(lost("the log has broken off".to_owned())),
+                0 if has_frames => return Err(lost("the log stream was interrupted".to_owned())),
                 0 => {
                     return Ok(Some(OutputChunk { stream: OutputStream::Stdout, bytes: self.buffer.split().freeze() }));
                 }
@@ -98,7 +98,7 @@ fn take_frame(buffer: &mut BytesMut) -> Result<Option<OutputChunk>, EngineError>
     if length > LONGEST_FRAME {
         return Err(EngineError::Invalid {
             operation: "logs".to_owned(),
-            reason: format!("a message has {length} bytes"),
+            reason: format!("log message too large ({length} bytes)"),
         });
     }
     if buffer.len() < FRAME_HEAD + length {

@@ -75,7 +75,7 @@ impl Reconciler {
         match update {
             EngineUpdate::Up(version, past) => {
                 if let Some(report) = self.engine_failures.recovered(Instant::now()) {
-                    tracing::info!(away = ?report.lasting, "the container engine answers again");
+                    tracing::info!(away = ?report.lasting, "the Docker daemon is available again");
                 }
                 if matches!(self.engine, EngineState::Down(_)) {
                     self.engine_since_ms = self.now().wall_ms;
@@ -109,7 +109,7 @@ impl Reconciler {
                     self.memory.values_mut().for_each(|memory| memory.engine_lost(now));
                 }
                 if let Some(report) = self.engine_failures.failed(&reason, Instant::now()) {
-                    tracing::warn!(%reason, away = ?report.lasting, "the container engine is away");
+                    tracing::warn!(%reason, away = ?report.lasting, "the Docker daemon is unavailable");
                 }
                 self.engine = EngineState::Down(reason);
                 self.node_reporting.not_before = 0;
@@ -155,7 +155,7 @@ impl Reconciler {
             Err(error) => {
                 let reason = error.to_string();
                 if !error.is_unreachable() && self.list_failures.failed(&reason, Instant::now()).is_some() {
-                    tracing::warn!(%error, "the engine's containers cannot be listed");
+                    tracing::warn!(%error, "cannot list Docker containers");
                 }
                 if let EngineState::Up(engine) = &mut self.engine {
                     engine.list_failure = Some(reason);
@@ -165,7 +165,7 @@ impl Reconciler {
             }
         };
         for (container, error) in &listing.unreadable {
-            tracing::warn!(%container, %error, "the container cannot be inspected and is left as it is");
+            tracing::warn!(%container, %error, "cannot inspect the container; leaving it unchanged");
         }
         if let EngineState::Up(engine) = &mut self.engine {
             engine.listed = true;
@@ -193,7 +193,7 @@ impl Reconciler {
         match result {
             Ok(inspection) => self.apply_inspection(inspection, now),
             Err(error) => {
-                tracing::debug!(container = %id, %error, "the container cannot be inspected");
+                tracing::debug!(container = %id, %error, "cannot inspect the container");
                 self.listing.not_before = self.listing.not_before.min(now.mono_ms + RETRY_MS);
             }
         }

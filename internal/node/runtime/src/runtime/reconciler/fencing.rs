@@ -72,7 +72,7 @@ impl GuardState {
                 let since = *self.missing_since.get_or_insert(now.mono_ms);
                 if now.mono_ms.saturating_sub(since) >= GUARD_START_MS {
                     if self.failures.failed(&reason, Instant::now()).is_some() {
-                        tracing::error!(%reason, "there is no guard: no exclusive replica is started here");
+                        tracing::error!(%reason, "the guard is unavailable; this node cannot start exclusive replicas");
                     }
                     self.missing = Some(reason);
                 }

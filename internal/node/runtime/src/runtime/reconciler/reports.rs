@@ -110,12 +110,12 @@ impl Reconciler {
             }
             // The record changed concurrently. The next report is built from the newer view.
             Err(error @ ProposeError::Refused { .. }) => {
-                tracing::debug!(%error, "a report was overtaken by a newer state");
+                tracing::debug!(%error, "a status report conflicted with a newer change");
                 false
             }
             Err(error) => {
                 if self.report_failures.failed(&error.to_string(), Instant::now()).is_some() {
-                    tracing::warn!(%error, "observations cannot be written now; they are kept and written later");
+                    tracing::warn!(%error, "cannot write the status report to the cluster state; retrying later");
                 }
                 false
             }

@@ -95,11 +95,11 @@ impl Reconciler {
         match outcome.result {
             Ok(()) => memory.step_done(&outcome.step),
             Err(StepError::EngineAway(reason)) => {
-                tracing::debug!(replica = %outcome.id, %reason, "the engine is away; the step is tried again");
+                tracing::debug!(replica = %outcome.id, %reason, "Docker is unavailable; retrying the container operation");
                 memory.step_postponed(now);
             }
             Err(StepError::Denied(reason)) => {
-                tracing::debug!(replica = %outcome.id, %reason, "the step is tried again");
+                tracing::debug!(replica = %outcome.id, %reason, "the container operation is not allowed yet; retrying");
                 memory.step_postponed(now);
             }
             Err(StepError::PortClosed(port)) => memory.port_refused(&outcome.step, port, now),
@@ -109,7 +109,7 @@ impl Reconciler {
             }
             Err(StepError::Problem(problem)) => {
                 if memory.problem.as_ref() != Some(&problem) {
-                    tracing::warn!(replica = %outcome.id, code = %problem.code, message = %problem.message, "a step failed");
+                    tracing::warn!(replica = %outcome.id, code = %problem.code, message = %problem.message, "container operation failed");
                 }
                 memory.step_failed(problem, now);
             }
@@ -140,7 +140,7 @@ impl Reconciler {
                 }
                 .permanent_if(error.is_permanent());
                 if memory.problem.as_ref() != Some(&problem) {
-                    tracing::warn!(replica = %id, %error, "the image is not here");
+                    tracing::warn!(replica = %id, %error, "image pull failed");
                 }
                 memory.pull_failed(problem, now);
             }

@@ -155,8 +155,8 @@ async fn killed_adopted_replaced_and_deleted() {
 }
 
 #[tokio::test]
-async fn stop_first_honours_signal_and_grace_and_keeps_the_volume() {
-    let Some(lab) = Lab::new("stop_first_honours_signal_and_grace_and_keeps_the_volume").await else { return };
+async fn stop_first_honors_signal_and_grace_and_keeps_the_volume() {
+    let Some(lab) = Lab::new("stop_first_honors_signal_and_grace_and_keeps_the_volume").await else { return };
     let bench = lab.bench();
     let runtime = lab.runtime(&bench);
     let running = Running::start(&runtime);
@@ -215,8 +215,8 @@ async fn an_unhealthy_container_is_degraded_and_restarted() {
 }
 
 #[tokio::test]
-async fn anonymous_volumes_go_from_container_to_container_and_with_the_replica() {
-    let test = "anonymous_volumes_go_from_container_to_container_and_with_the_replica";
+async fn anonymous_volumes_are_inherited_and_removed_with_the_replica() {
+    let test = "anonymous_volumes_are_inherited_and_removed_with_the_replica";
     let Some(lab) = Lab::with_image(test, &["VOLUME /declared"]).await else { return };
     let bench = lab.bench();
     let runtime = lab.runtime(&bench);
@@ -316,8 +316,8 @@ fn proxy(path: &std::path::Path) -> JoinSet<()> {
 }
 
 #[tokio::test]
-async fn a_cut_link_to_the_engine_is_visible_and_mended_without_touching_containers() {
-    let test = "a_cut_link_to_the_engine_is_visible_and_mended_without_touching_containers";
+async fn a_lost_docker_connection_is_reported_and_restored_without_restarts() {
+    let test = "a_lost_docker_connection_is_reported_and_restored_without_restarts";
     let Some(lab) = Lab::new(test).await else { return };
     let bench = lab.bench();
     let folder = tempfile::tempdir().unwrap();
