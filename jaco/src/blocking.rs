@@ -9,5 +9,5 @@ pub fn in_thread<T: Send + 'static>(
 ) -> impl Future<Output = Result<T, UserError>> {
     let (sender, result) = oneshot::channel();
     std::thread::spawn(move || drop(sender.send(work())));
-    async { result.await.map_err(|error| UserError::internal("a thread has failed", error)) }
+    async { result.await.map_err(|error| UserError::internal("a worker thread failed", error)) }
 }

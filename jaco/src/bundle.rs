@@ -37,7 +37,7 @@ impl Bundle {
     /// Adds a value as a JSON file.
     pub fn add_json(&mut self, path: &str, value: &impl Serialize) -> Result<(), UserError> {
         let mut text = serde_json::to_vec_pretty(value)
-            .map_err(|error| UserError::internal(format!("{path} cannot be written"), error))?;
+            .map_err(|error| UserError::internal(format!("cannot write {path}"), error))?;
         text.push(b'\n');
         self.add(path, &text)
     }
@@ -55,7 +55,7 @@ fn clean(part: &str) -> String {
 }
 
 fn failed(error: &io::Error) -> UserError {
-    UserError::internal("the archive cannot be made", error)
+    UserError::internal("cannot create the archive", error)
 }
 
 #[cfg(test)]

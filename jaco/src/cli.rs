@@ -201,7 +201,7 @@ pub fn parse(arguments: &[OsString]) -> Result<Cli, ParseEnd> {
         ErrorKind::DisplayHelp => ParseEnd::Print(help(&error, &words, stdout_screen())),
         ErrorKind::DisplayVersion => ParseEnd::Print(format!("{VERSION}\n")),
         ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => ParseEnd::Usage {
-            error: UserError::new(ErrorCode::Usage, "a command is missing; `jaco help` lists them"),
+            error: UserError::new(ErrorCode::Usage, "missing command; run `jaco help` to list the commands"),
             help: (!asks_for_json(arguments)).then(|| help(&error, &words, stderr_screen())),
         },
         _ => ParseEnd::Usage {

@@ -173,7 +173,7 @@ fn parse_service(text: &str) -> Result<ServiceReference, String> {
         Some((deployment, service)) if !deployment.is_empty() && !service.is_empty() && !service.contains('/') => {
             Ok(ServiceReference { deployment: deployment.to_owned(), service: service.to_owned() })
         }
-        Some(_) | None => Err(format!("{text:?} is not of the form deployment/service")),
+        Some(_) | None => Err(format!("{text:?} must have the form deployment/service")),
     }
 }
 
@@ -183,7 +183,7 @@ fn parse_deployment_or_service(text: &str) -> Result<ServiceReference, String> {
         return parse_service(text);
     }
     if text.is_empty() {
-        return Err("an empty name names nothing".to_owned());
+        return Err("the name must not be empty".to_owned());
     }
     Ok(ServiceReference { deployment: text.to_owned(), service: String::new() })
 }

@@ -164,7 +164,7 @@ impl Clusters {
         let is_incomplete =
             |context: &&Context| context.client_cert_path.is_some() != context.client_key_path.is_some();
         if let Some(context) = clusters.contexts.iter().find(is_incomplete) {
-            let text = format!("client_cert_path and client_key_path of context {:?} go together", context.name);
+            let text = format!("context {:?} must set client_cert_path and client_key_path together", context.name);
             return Err(wrong(path, &text));
         }
         Ok(clusters)
@@ -184,11 +184,14 @@ impl Clusters {
     pub fn find(&self, name: &str, path: &Path) -> Result<&Context, UserError> {
         self.contexts.iter().find(|context| context.name == name).ok_or_else(|| {
             let names: Vec<&str> = self.contexts.iter().map(|context| context.name.as_str()).collect();
-            let known =
-                if names.is_empty() { "it has none".to_owned() } else { format!("it has {}", names.join(", ")) };
+            let known = if names.is_empty() {
+                "no contexts exist".to_owned()
+            } else {
+                format!("available: {}", names.join(", "))
+            };
             UserError::new(
                 ErrorCode::Usage,
-                format!("{} has no context {name:?} ({known}); `jaco context import` adds one", path.display()),
+                format!("{}: context {name:?} not found ({known}); add one with `jaco context import`", path.display()),
             )
             .with("context", name)
         })
@@ -214,10 +217,13 @@ impl ContextFile {
         let text = std::fs::read_to_string(path).map_err(|error| unreadable(path, &error))?;
         let file: ContextFile = parse(path, &text)?;
         if !is_name(&file.name) || file.server_addrs.is_empty() {
-            return Err(wrong(path, "a context has a name of letters, digits, `-`, `_` and `.`, and server_addrs"));
+            return Err(wrong(
+                path,
+                "a context needs server_addrs, and a name that contains only letters, digits, `-`, `_` and `.`",
+            ));
         }
         if file.client_cert.is_some() != file.client_key.is_some() {
-            return Err(wrong(path, "client_cert and client_key go together"));
+            return Err(wrong(path, "client_cert and client_key must be set together"));
         }
         let texts = [
             ("ca_cert", Some(&file.ca_cert)),
@@ -225,8 +231,7 @@ impl ContextFile {
             ("client_key", file.client_key.as_ref()),
         ];
         if let Some((key, _)) = texts.iter().find(|(_, text)| text.is_some_and(|text| !text.contains("-----BEGIN "))) {
-            let text =
-                format!("{key} must be the text itself, from its line -----BEGIN on, and not the path of a file");
+            let text = format!("{key} must be PEM text that starts with -----BEGIN, not a file path");
             return Err(wrong(path, &text).with("field", key));
         }
         Ok(file)
@@ -281,14 +286,14 @@ fn read_private(path: &Path) -> io::Result<Result<String, u32>> {
 fn too_open(path: &Path, mode: u32) -> UserError {
     UserError::new(
         ErrorCode::PermissionDenied,
-        format!("{0} has the mode {mode:04o} and may hold tokens: chmod 600 {0}", path.display()),
+        format!("{0} may contain tokens but has mode {mode:04o}; run chmod 600 {0}", path.display()),
     )
     .with("path", path.display())
     .with("mode", format!("{mode:04o}"))
 }
 
 fn unreadable(path: &Path, error: &io::Error) -> UserError {
-    UserError::new(ErrorCode::ValidationFailed, format!("{} cannot be read: {error}", path.display()))
+    UserError::new(ErrorCode::ValidationFailed, format!("cannot read {}: {error}", path.display()))
         .with("path", path.display())
 }
 
@@ -300,12 +305,12 @@ fn wrong(path: &Path, reason: &str) -> UserError {
 fn parse<T: DeserializeOwned>(path: &Path, text: &str) -> Result<T, UserError> {
     serde_saphyr::from_str(text).map_err(|error: serde_saphyr::Error| {
         let place = error.location().map_or_else(String::new, |at| format!(" at line {}", at.line()));
-        wrong(path, &format!("it is not as expected{place}: see `jaco context --help`"))
+        wrong(path, &format!("invalid format{place}; see `jaco context --help`"))
     })
 }
 
 fn to_yaml<T: Serialize>(value: &T) -> Result<String, UserError> {
-    serde_saphyr::to_string(value).map_err(|error| UserError::internal("the file cannot be made", error))
+    serde_saphyr::to_string(value).map_err(|error| UserError::internal("cannot serialize the file", error))
 }
 
 #[cfg(test)]

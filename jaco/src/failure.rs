@@ -34,7 +34,7 @@ impl From<io::Error> for Failure {
         if error.kind() == io::ErrorKind::BrokenPipe {
             return Failure::BrokenPipe;
         }
-        UserError::internal("standard output cannot be written to", error).into()
+        UserError::internal("cannot write to standard output", error).into()
     }
 }
 

@@ -68,5 +68,5 @@ pub struct Global {
 }
 
 fn not_empty_path(text: &str) -> Result<PathBuf, String> {
-    if text.is_empty() { Err("an empty path names nothing".to_owned()) } else { Ok(text.into()) }
+    if text.is_empty() { Err("the path must not be empty".to_owned()) } else { Ok(text.into()) }
 }

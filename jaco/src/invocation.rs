@@ -68,7 +68,7 @@ impl<'a> Invocation<'a> {
     /// Completes when a Ctrl-C should abort the command.
     pub async fn interrupted(&self) {
         while tokio::signal::ctrl_c().await.is_ok() && self.ignores_signals.get() {
-            self.note("This step must not be interrupted; it ends by itself.");
+            self.note("This step cannot be interrupted; wait for it to finish.");
         }
     }
 
@@ -92,7 +92,7 @@ impl<'a> Invocation<'a> {
         let deadline = self.deadline_if_given();
         let connected = deadline.limit(Client::connect(endpoint)).await.ok_or_else(|| {
             let after = duration(deadline.length());
-            UserError::new(ErrorCode::Unreachable, format!("no connection to {shown} within {after} (--timeout)"))
+            UserError::new(ErrorCode::Unreachable, format!("connecting to {shown} timed out after {after} (--timeout)"))
         })?;
         Ok(connected?.with_staleness(self.staleness.clone()))
     }
@@ -114,11 +114,11 @@ impl<'a> Invocation<'a> {
         if left.is_some_and(|left| left > WARNED_BEFORE) {
             return;
         }
-        let verb = if left.is_some() { "ends" } else { "ended" };
+        let verb = if left.is_some() { "expires" } else { "expired" };
         let identity = certificate.identity;
         self.warn(&format!(
-            "the client certificate of {identity} {verb} on {}: an admin gives a new one with \
-             `jaco token revoke {identity}` and `jaco token issue --name {identity} --context-file <path>`",
+            "the client certificate for {identity} {verb} on {}; an admin can issue a new one with `jaco token \
+             revoke {identity}` and `jaco token issue --name {identity} --context-file <path>`",
             timestamp_seconds(certificate.not_after_ms)
         ));
     }
@@ -135,7 +135,9 @@ impl<'a> Invocation<'a> {
     pub fn refuse_remote_flags(&self) -> Result<(), UserError> {
         let flags = [("--server", self.global.server.is_some()), ("--context", self.global.context.is_some())];
         if let Some((flag, _)) = flags.into_iter().find(|(_, given)| *given) {
-            let text = format!("{flag} is not for this command: it works on the node itself, by its control socket");
+            let text = format!(
+                "this command does not support {flag}; it works only on the node itself, through the control socket"
+            );
             return Err(UserError::new(ErrorCode::Usage, text));
         }
         Ok(())
@@ -145,8 +147,8 @@ impl<'a> Invocation<'a> {
     pub fn join_token(&self) -> Result<String, Failure> {
         let given = self.token.as_ref().map(|token| token.reveal().to_owned());
         given.or_else(|| (self.environment)("JACO_JOIN_TOKEN")).ok_or_else(|| {
-            let text = "the join token is missing: give it with --token-file, JACO_JOIN_TOKEN or --token; \
-                        `jaco node issue-join-token` on a member makes one";
+            let text = "missing join token; pass it with --token-file, JACO_JOIN_TOKEN or --token. To create one, \
+                        run `jaco node issue-join-token` on a cluster node";
             UserError::new(ErrorCode::Usage, text).into()
         })
     }
@@ -263,7 +265,7 @@ fn log_level(global: &Global, environment: Environment<'_>) -> Result<Level, Use
     parse_level(&word).ok_or_else(|| {
         UserError::new(
             ErrorCode::Usage,
-            format!("{source}: {word:?} is not a log level: use debug, info, warn or error"),
+            format!("{source}: invalid log level {word:?}; use debug, info, warn or error"),
         )
     })
 }

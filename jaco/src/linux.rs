@@ -9,10 +9,7 @@ pub fn require(command: &str) -> Result<(), UserError> {
     if cfg!(target_os = "linux") {
         return Ok(());
     }
-    Err(UserError::new(
-        ErrorCode::Usage,
-        format!("`jaco {command}` works on a node, and nodes run Linux: run it there"),
-    ))
+    Err(UserError::new(ErrorCode::Usage, format!("`jaco {command}` must be run on a node, and nodes require Linux")))
 }
 
 #[cfg(target_os = "linux")]

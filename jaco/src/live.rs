@@ -35,7 +35,7 @@ pub async fn show<T>(
         let Some(screen) = stdout_screen() else { return Ok(()) };
         let mut text = text(&states.borrow_and_update(), pager.filter(), &screen);
         if text.is_empty() {
-            text = "Nothing has this text\n".to_owned();
+            text = "No rows match the filter\n".to_owned();
         }
         let notice = notice(*connected.borrow_and_update(), invocation.stale_for());
         terminal.draw(&pager.draw(&text, notice.as_deref(), &screen))?;
@@ -59,15 +59,15 @@ pub async fn show<T>(
 /// Returns the status line message for a daemon that is unreachable or has no quorum.
 fn notice(connected: bool, stale: Option<Duration>) -> Option<String> {
     if !connected {
-        return Some("The daemon does not answer; trying to reach it again. q quits".to_owned());
+        return Some("The daemon is not responding; reconnecting. Press q to quit".to_owned());
     }
     let text =
-        |stale| format!("This may be old: the node has been without a majority for {}. q quits", duration(stale));
+        |stale| format!("Data may be stale: the node has had no quorum for {}. Press q to quit", duration(stale));
     stale.map(text)
 }
 
 fn listen(kind: SignalKind) -> Result<Signal, Failure> {
-    signal(kind).map_err(|error| UserError::internal("signals cannot be waited for", error).into())
+    signal(kind).map_err(|error| UserError::internal("cannot install a signal handler", error).into())
 }
 
 /// The signals that terminate the process. They are handled here so that the terminal is restored first. `main` handles
@@ -96,11 +96,11 @@ pub fn timed_out(after: Duration, connected: bool) -> UserError {
     if connected {
         return UserError::new(
             ErrorCode::WaitTimeout,
-            format!("the watch ended after {} (--timeout)", duration(after)),
+            format!("the watch timed out after {} (--timeout)", duration(after)),
         );
     }
     UserError::new(
         ErrorCode::Unreachable,
-        format!("the daemon was lost and did not come back within {} (--timeout)", duration(after)),
+        format!("lost the connection to the daemon and could not reconnect within {} (--timeout)", duration(after)),
     )
 }

@@ -80,7 +80,7 @@ fn run<'a>(cli: &'a cli::Cli, environment: global::Environment<'a>) -> Result<()
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
-        .map_err(|error| jaco_types::UserError::internal("the client's runtime cannot be started", error))?;
+        .map_err(|error| jaco_types::UserError::internal("cannot start the async runtime", error))?;
     runtime.block_on(async {
         tokio::select! {
             result = command::run(&cli.command, &invocation) => result,

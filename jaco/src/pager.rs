@@ -140,7 +140,7 @@ impl Pager {
 
     fn foot(&self, notice: Option<&str>, room: usize, lines: usize) -> String {
         if self.is_typing {
-            return format!(" /{}_   Enter keeps the filter, Esc clears it ", self.filter);
+            return format!(" /{}_   Enter applies the filter, Esc clears it ", self.filter);
         }
         if let Some(notice) = notice {
             return format!(" {notice} ");

@@ -62,7 +62,7 @@ impl<W: Write> Printer<W> {
             && let Some(since) = since
         {
             let text = format!(
-                "stale: the node that answers has been without a majority of its cluster for {}, so this may be old",
+                "stale: the connected node has had no quorum for {}, so this result may be outdated",
                 duration(since)
             );
             match self.format {
@@ -167,7 +167,7 @@ fn yaml<V: Printable>(view: &V, stale: bool) -> Result<String, Failure> {
 }
 
 fn unprintable(error: &dyn std::fmt::Display) -> Failure {
-    jaco_types::UserError::internal("the result cannot be printed in this format", error).into()
+    jaco_types::UserError::internal("cannot print the result in this format", error).into()
 }
 
 /// Prints help or version text that `cli` has already formatted.

@@ -19,8 +19,7 @@ pub fn write(path: &Path, content: impl AsRef<[u8]>) -> Result<(), UserError> {
 }
 
 fn failed(path: &Path, error: &io::Error) -> UserError {
-    UserError::new(ErrorCode::Usage, format!("{} cannot be written: {error}", path.display()))
-        .with("path", path.display())
+    UserError::new(ErrorCode::Usage, format!("cannot write {}: {error}", path.display())).with("path", path.display())
 }
 
 #[cfg(test)]

@@ -23,7 +23,7 @@ pub fn daemon() -> PathBuf {
 pub async fn output(command: &mut Command, limit: Duration) -> io::Result<String> {
     // `jaco` handles Ctrl-C itself, so run the child in its own process group.
     let running = command.stdin(Stdio::null()).process_group(0).kill_on_drop(true).output();
-    let late = |_| io::Error::new(io::ErrorKind::TimedOut, format!("it did not end within {} s", limit.as_secs()));
+    let late = |_| io::Error::new(io::ErrorKind::TimedOut, format!("timed out after {} s", limit.as_secs()));
     let output = tokio::time::timeout(limit, running).await.map_err(late)??;
     if output.status.success() {
         return Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned());

@@ -146,7 +146,7 @@ fn changes(written: &mut BTreeMap<String, String>, steps: &[Step]) -> Vec<String
     written.retain(|id, _| {
         let stays = steps.iter().any(|step| step.id == *id);
         if !stays {
-            lines.push(one_line(&format!("{id}: gone")));
+            lines.push(one_line(&format!("{id}: removed")));
         }
         stays
     });

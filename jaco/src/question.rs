@@ -42,7 +42,7 @@ pub async fn confirm(question: &str) -> Result<(), UserError> {
     if !io::stdin().is_terminal() {
         return Err(UserError::new(
             ErrorCode::Usage,
-            "nothing was changed: there is no terminal to ask on; pass --yes",
+            "cannot prompt for confirmation without a terminal, so nothing was changed; pass --yes",
         ));
     }
     let question = format!("{question} [y/N]");
@@ -53,6 +53,6 @@ pub async fn confirm(question: &str) -> Result<(), UserError> {
     };
     match in_thread(ask).await?.unwrap_or_default().trim().to_lowercase().as_str() {
         "y" | "yes" => Ok(()),
-        _ => Err(UserError::new(ErrorCode::Conflict, "nothing was changed")),
+        _ => Err(UserError::new(ErrorCode::Conflict, "canceled; nothing was changed")),
     }
 }

@@ -14,7 +14,7 @@ pub struct RawTerminal {
 impl RawTerminal {
     /// Switches standard input, which must be a terminal, to raw mode.
     pub fn begin() -> Result<RawTerminal, UserError> {
-        let failed = |error| UserError::internal("the terminal cannot be used", error);
+        let failed = |error| UserError::internal("cannot configure the terminal", error);
         let before = tcgetattr(io::stdin()).map_err(failed)?;
         let mut raw = before.clone();
         raw.make_raw();

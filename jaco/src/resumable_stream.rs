@@ -111,7 +111,7 @@ async fn reopen<R: Resumable>(
     let mut warned = false;
     let warn_once = |warned: &mut bool, reason: &str| {
         if !std::mem::replace(warned, true) {
-            invocation.warn(&format!("lost the daemon ({reason}); trying to reach it again"));
+            invocation.warn(&format!("lost the connection to the daemon ({reason}); reconnecting"));
         }
     };
     if let Some(error) = &cause {
@@ -121,8 +121,8 @@ async fn reopen<R: Resumable>(
         tokio::time::sleep(PAUSE).await;
         match source.open(client, Deadline::after(PATIENCE)).await {
             Ok(stream) => {
-                warn_once(&mut warned, "it ended the stream");
-                invocation.warn(&format!("reached the daemon again; {} go on", R::NAME));
+                warn_once(&mut warned, "it closed the stream");
+                invocation.warn(&format!("reconnected to the daemon; resuming {}", R::NAME));
                 return Ok(stream);
             }
             // A daemon that has just started may respond before it has loaded its state.
@@ -153,6 +153,6 @@ fn is_gone(error: &UserError) -> bool {
 fn out_of_time<R: Resumable>(deadline: Deadline) -> UserError {
     UserError::new(
         ErrorCode::WaitTimeout,
-        format!("{} did not end within {}; --timeout sets a longer deadline", R::NAME, duration(deadline.length())),
+        format!("{} timed out after {}; use --timeout to wait longer", R::NAME, duration(deadline.length())),
     )
 }

@@ -98,7 +98,7 @@ impl RunLog {
             Err(error) => error.message,
             Ok(mut stream) => loop {
                 match Deadline::after(PATIENCE).limit(stream.next()).await {
-                    None => break "its node does not answer".to_owned(),
+                    None => break "its node is not responding".to_owned(),
                     Some(Err(error)) => break error.message,
                     Some(Ok(Some(message))) => match message.event {
                         Some(Event::Line(line)) if self.printed.is_new(&line) => print(line)?,
@@ -121,6 +121,6 @@ impl RunLog {
             return Ok(None);
         }
         self.has_warned = true;
-        Ok(Some(crate::text::one_line(&format!("the log of {id} may lack lines: {problem}"))))
+        Ok(Some(crate::text::one_line(&format!("the log of {id} may be incomplete: {problem}"))))
     }
 }

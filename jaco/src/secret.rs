@@ -28,11 +28,11 @@ pub fn read_whole(path: &Path) -> Result<String, UserError> {
     };
     let problem = match text {
         Ok(text) if text.len() <= MAX_FILE_BYTES => return Ok(text),
-        Ok(_) => format!("it has more than {MAX_FILE_BYTES} bytes"),
-        Err(error) if error.kind() == io::ErrorKind::InvalidData => "it is not text in PEM form".to_owned(),
+        Ok(_) => format!("it is larger than {MAX_FILE_BYTES} bytes"),
+        Err(error) if error.kind() == io::ErrorKind::InvalidData => "it is not PEM text".to_owned(),
         Err(error) => error.to_string(),
     };
-    Err(UserError::new(ErrorCode::Usage, format!("{} cannot be read: {problem}", path.display()))
+    Err(UserError::new(ErrorCode::Usage, format!("cannot read {}: {problem}", path.display()))
         .with("path", path.display()))
 }
 
@@ -41,7 +41,7 @@ pub fn read_whole(path: &Path) -> Result<String, UserError> {
 pub async fn read_value(file: Option<std::path::PathBuf>, prompt: &'static str) -> Result<Vec<u8>, UserError> {
     let file = file.filter(|file| file != Path::new("-"));
     let is_typed = file.is_none() && io::IsTerminal::is_terminal(&io::stdin());
-    let cannot_hide = |error| UserError::internal("the terminal cannot hide the input", error);
+    let cannot_hide = |error| UserError::internal("cannot disable terminal echo", error);
     let _hidden = if is_typed { Some(HiddenInput::begin(prompt).map_err(cannot_hide)?) } else { None };
     let read = move || {
         if is_typed {
@@ -62,8 +62,8 @@ pub async fn read_value(file: Option<std::path::PathBuf>, prompt: &'static str) 
             UserError::new(
                 ErrorCode::Usage,
                 format!(
-                    "the value cannot be read: {error}; it comes from a file, a pipe or a prompt, never from an \
-                     argument"
+                    "cannot read the value: {error}; provide it in a file, through a pipe or at the prompt, never \
+                     as an argument"
                 ),
             )
         }),
@@ -106,7 +106,7 @@ impl Secret {
         };
         let name = if path == Path::new("-") { "standard input".to_owned() } else { path.display().to_string() };
         line.map(Secret).map_err(|error| {
-            UserError::new(ErrorCode::Usage, format!("no token can be read from {name} (--token-file): {error}"))
+            UserError::new(ErrorCode::Usage, format!("cannot read a token from {name} (--token-file): {error}"))
                 .with("path", path.display())
         })
     }
@@ -135,9 +135,9 @@ fn first_line(input: impl BufRead) -> io::Result<String> {
     let mut line = Vec::new();
     input.take(MAX_BYTES + 1).read_until(b'\n', &mut line)?;
     if line.len() as u64 > MAX_BYTES {
-        return Err(refused("its first line is longer than any token"));
+        return Err(refused("its first line is too long to be a token"));
     }
-    let text = String::from_utf8(line).map_err(|_| refused("its first line is no text"))?;
+    let text = String::from_utf8(line).map_err(|_| refused("its first line is not valid UTF-8"))?;
     match text.trim() {
         "" => Err(refused("its first line is empty")),
         text => Ok(text.to_owned()),

@@ -113,7 +113,7 @@ impl<'a> StatusStream<'a> {
                 Err(error) => return Err(error),
             },
         };
-        let ended = || UserError::new(ErrorCode::Unreachable, "the daemon ended the watch");
+        let ended = || UserError::new(ErrorCode::Unreachable, "the daemon closed the watch");
         let status = stream.next().await?.ok_or_else(ended)?;
         self.client.note_staleness(status.stale_ms);
         Ok(status)
@@ -129,7 +129,7 @@ impl<'a> StatusStream<'a> {
     fn cut_off(&mut self) {
         self.stream = None;
         if !std::mem::replace(&mut self.is_cut_off, true) {
-            tracing::warn!("the node has no contact with a majority of the cluster; waiting until it has");
+            tracing::warn!("the node has no quorum; waiting for it to recover");
         }
     }
 
@@ -138,7 +138,7 @@ impl<'a> StatusStream<'a> {
         self.stream = None;
         if self.lost_at.is_none() {
             self.connected.send_replace(false);
-            tracing::warn!(reason = error.message, "lost the daemon, trying to reach it again");
+            tracing::warn!(reason = error.message, "lost the connection to the daemon; reconnecting");
         }
         *self.lost_at.get_or_insert_with(Instant::now)
     }

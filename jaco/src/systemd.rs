@@ -23,18 +23,18 @@ pub struct Enabled {
 impl Enabled {
     /// Returns the result for `--no-systemd-enable`.
     pub fn not_wanted() -> Self {
-        Enabled { enabled: false, text: format!("{UNIT} was left as it is (--no-systemd-enable).") }
+        Enabled { enabled: false, text: format!("{UNIT} was not changed (--no-systemd-enable).") }
     }
 }
 
 /// Enables the unit without starting it. A failure is only reported in the result, because the node already belongs to
 /// its cluster.
 pub async fn enable() -> Enabled {
-    let by_hand = "jacod does not start at boot; `jaco doctor` says what is missing";
+    let by_hand = "jacod will not start at boot; run `jaco doctor` to see what is missing";
     let text = match systemctl(&["enable", UNIT]).await {
         Ok(_) => return Enabled { enabled: true, text: format!("{UNIT} is enabled: systemd starts jacod at boot.") },
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
-            "This machine has no systemctl: start jacod at boot by its own means.".to_owned()
+            "systemctl was not found; configure this host's init system to start jacod at boot.".to_owned()
         }
         Err(error) => format!("{UNIT} could not be enabled ({error}); {by_hand}"),
     };

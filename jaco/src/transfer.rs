@@ -129,7 +129,7 @@ impl Transfer {
         mut self,
         write: impl FnOnce(&mut dyn Write) -> io::Result<()> + Send + 'static,
     ) -> Result<(), UserError> {
-        let input = self.input.take().ok_or_else(|| local("the input has ended"))?;
+        let input = self.input.take().ok_or_else(|| local("the input is already closed"))?;
         let (sender, mut pieces) = mpsc::channel(4);
         let writing = in_thread(move || {
             let mut writer = BufWriter::with_capacity(PIECE, PieceWriter(sender));

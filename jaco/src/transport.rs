@@ -16,9 +16,7 @@ use crate::secret::Secret;
 /// Returns the token from `--token-file` or `--token`. Blocks while reading the file.
 pub fn given_token(global: &Global) -> Result<Option<Secret>, UserError> {
     match (&global.token_file, &global.token) {
-        (Some(_), Some(_)) => {
-            Err(UserError::new(ErrorCode::Usage, "--token-file and --token both give a token: leave one of them out"))
-        }
+        (Some(_), Some(_)) => Err(UserError::new(ErrorCode::Usage, "--token-file and --token cannot be used together")),
         (Some(path), None) => Secret::read(path).map(Some),
         (None, token) => Ok(token.clone()),
     }
@@ -27,10 +25,7 @@ pub fn given_token(global: &Global) -> Result<Option<Secret>, UserError> {
 /// Returns the path of the clusters file.
 pub fn clusters_file(environment: Environment<'_>) -> Result<PathBuf, UserError> {
     contexts::default_path(environment).ok_or_else(|| {
-        UserError::new(
-            ErrorCode::Usage,
-            "there is no place for the clusters file: neither XDG_CONFIG_HOME nor HOME is set",
-        )
+        UserError::new(ErrorCode::Usage, "cannot locate the clusters file: neither XDG_CONFIG_HOME nor HOME is set")
     })
 }
 
@@ -114,7 +109,8 @@ fn refuse_token(token: Option<&Secret>) -> Result<(), UserError> {
         None => Ok(()),
         Some(_) => Err(UserError::new(
             ErrorCode::Usage,
-            "--token-file and --token are for remote nodes: add --server or --context; the control socket needs no token",
+            "--token-file and --token apply only to remote nodes; add --server or --context, or omit the token to \
+             use the control socket",
         )),
     }
 }

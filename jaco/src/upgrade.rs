@@ -41,9 +41,9 @@ impl Printable for Upgraded {
         if self.restarted {
             format!("Upgraded {versions}; jacod was restarted.\n")
         } else if from == to {
-            format!("This node has {to} already.\n")
+            format!("This node is already at version {to}.\n")
         } else {
-            format!("Upgraded {versions}; {UNIT} does not run, and was not restarted.\n")
+            format!("Upgraded {versions}; {UNIT} is not running, so it was not restarted.\n")
         }
     }
 

@@ -30,7 +30,7 @@ fn objection(beginning: &[u8]) -> Option<&'static str> {
     let header = beginning.split_at_checked(size_of::<tar::Header>());
     let header = header.map(|(header, rest)| (tar::Header::from_byte_slice(header), rest));
     let Some((header, rest)) = header.filter(|(header, _)| header.cksum().is_ok()) else {
-        return Some("this is no tar archive");
+        return Some("not a tar archive");
     };
     // A volume may contain its own `meta.json`, so check the content too.
     let content = header.size().ok().and_then(|size| rest.get(..usize::try_from(size).ok()?));
@@ -38,8 +38,8 @@ fn objection(beginning: &[u8]) -> Option<&'static str> {
     let is_of_cluster = *header.path_bytes() == *b"meta.json"
         && meta.is_some_and(|meta| ["cluster_id", "snapshot_sha256"].iter().all(|key| meta.get(key).is_some()));
     is_of_cluster.then_some(
-        "this is the backup of a cluster, which `jaco restore` takes. In a backup set the file of a volume has @ and \
-         its node in its name",
+        "this is a cluster backup, which is restored with `jaco restore`. In a backup set, a volume's file has @ \
+         and the node in its name",
     )
 }
 

@@ -82,7 +82,7 @@ fn judge(status: &StatusResponse, target: &Target) -> WaitState {
         return WaitState::Waiting;
     }
     let Some(deployment) = status.deployments.iter().find(|found| found.name == target.deployment) else {
-        return WaitState::Aborted(aborted(target, "the deployment was deleted meanwhile"));
+        return WaitState::Aborted(aborted(target, "the deployment was deleted in the meantime"));
     };
     if deployment.attempt < target.attempt {
         return WaitState::Waiting;
@@ -131,7 +131,7 @@ fn aborted(target: &Target, why: &str) -> UserError {
 }
 
 fn replaced(target: &Target, by: u64) -> WaitState {
-    WaitState::Aborted(aborted(target, &format!("revision {by} took its place")))
+    WaitState::Aborted(aborted(target, &format!("it was superseded by revision {by}")))
 }
 
 fn reason_of(replica: &Replica) -> String {
@@ -146,9 +146,9 @@ fn step(wire: &Replica, target: &Target) -> Result<Step, UserError> {
     let has_old_container = wire.details.contains_key(OLD_CONTAINER_DETAIL);
     let doing = match state {
         _ if failed => with_reason("failed"),
-        ReplicaState::Running if wire.spec_current && wire.on_trial => with_reason("running, and being monitored"),
+        ReplicaState::Running if wire.spec_current && wire.on_trial => with_reason("running, verifying health"),
         ReplicaState::Running | ReplicaState::Completed if wire.spec_current && has_old_container => {
-            format!("{state}, its old container is stopping")
+            format!("{state}, stopping the old container")
         }
         ReplicaState::Running | ReplicaState::Completed if wire.spec_current => state.to_string(),
         ReplicaState::Running | ReplicaState::Completed => "waiting to be replaced".to_owned(),
@@ -265,7 +265,7 @@ fn kept_files(status: &StatusResponse) -> String {
         .replicas
         .iter()
         .filter_map(|replica| Some((&replica.id, replica.details.get(jaco_types::KEPT_FILES_DETAIL)?)));
-    kept.map(|(id, files)| one_line(&format!("Note: {id} keeps what it has changed: {files}")) + "\n").collect()
+    kept.map(|(id, files)| one_line(&format!("Note: {id} keeps the files that it modified: {files}")) + "\n").collect()
 }
 
 /// Explains why replicas in a snapshot are not running.
@@ -282,7 +282,7 @@ fn timed_out(target: &Target, deadline: Deadline, steps: &[Step]) -> UserError {
     let error = UserError::new(
         ErrorCode::WaitTimeout,
         format!(
-            "revision {} of deployment {} is not running after {} and goes on in the cluster: {list}",
+            "revision {} of deployment {} is not running after {}; the update continues in the cluster: {list}",
             target.revision,
             target.deployment,
             duration(deadline.length())

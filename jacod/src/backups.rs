@@ -60,7 +60,10 @@ pub(crate) struct OwnFiles {
 }
 
 fn cannot_write(error: impl std::fmt::Display) -> UserError {
-    UserError::new(ErrorCode::CopyFailed, format!("the store cannot be copied in the leader's data directory: {error}"))
+    UserError::new(
+        ErrorCode::CopyFailed,
+        format!("cannot write a copy of the cluster state to the leader's data directory: {error}"),
+    )
 }
 
 impl ClusterFiles for OwnFiles {
@@ -89,7 +92,7 @@ impl ClusterFiles for OwnFiles {
             std::fs::create_dir(folder.join(IMAGES_FOLDER)).map_err(cannot_write)?;
             for (digest, image) in images_to_back_up(view) {
                 if let Err(error) = self.images.link_into(digest.parse()?, folder.join(IMAGES_FOLDER)).await {
-                    left_out.push(format!("the image {image}: {error}"));
+                    left_out.push(format!("image {image}: {error}"));
                 }
             }
             Ok(left_out)

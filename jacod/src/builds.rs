@@ -31,7 +31,7 @@ pub(crate) fn spawn(supervisor: &Supervisor, builder: &Arc<Builder>) {
             while context.shutdown.run_until_cancelled(ticks.tick()).await.is_some() {
                 let cleanup = context.shutdown.run_until_cancelled(builder.clean_up_cache(CacheCleanup::Routine));
                 if let Some(Err(error)) = cleanup.await {
-                    tracing::warn!(%error, "the cleanup is tried again later");
+                    tracing::warn!(%error, "build cache cleanup failed; retrying later");
                 }
             }
             Ok::<(), std::convert::Infallible>(())

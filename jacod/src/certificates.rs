@@ -32,7 +32,7 @@ impl Surroundings for ClusterSurroundings {
             let others = join_all(others.map(|node| async {
                 let question = jaco_proto::v1::RoutesAppliedRequest { index };
                 if let Err(error) = self.client.ask(node.id, &node.cluster_address, question, ROUTES_WAIT).await {
-                    tracing::info!(node = %node.hostname, %error, "a node has not confirmed an ACME challenge");
+                    tracing::info!(node = %node.hostname, %error, "a node did not confirm an ACME challenge");
                 }
             }));
             let _in_time = tokio::join!(others, tokio::time::timeout(ROUTES_WAIT, self.ingress.until_applied(index)));
@@ -66,7 +66,7 @@ impl Unseal for NodeKey {
     fn routes(&self, view: &View, deployment: &DeploymentName) -> Option<Vec<RouteSpec>> {
         let active = view.get::<Deployment>(deployment.as_str())?.active_revision;
         let opened = self.0.open_revision(view, view.get(&DeploymentRevision::key_of(deployment, active))?);
-        let opened = opened.inspect_err(|error| tracing::warn!(%deployment, %error, "routes with secrets answer 503"));
+        let opened = opened.inspect_err(|error| tracing::warn!(%deployment, %error, "cannot decrypt the deployment's routes; routes with secrets respond with 503"));
         Some(opened.ok()?.spec.routes.clone())
     }
 }

@@ -157,7 +157,7 @@ pub(crate) struct Config {
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ConfigError {
     /// The file exists but cannot be read.
-    #[error("{path}: cannot be read")]
+    #[error("cannot read {path}")]
     Unreadable {
         /// The file.
         path: PathBuf,

@@ -59,7 +59,7 @@ pub(crate) async fn run(config: Config, logging: Logging) -> anyhow::Result<()> 
     loop {
         match run_cycle(&mut process).await? {
             End::Stop => return Ok(()),
-            End::Rebuild => tracing::info!("the node's place in the cluster has changed: every part starts anew"),
+            End::Rebuild => tracing::info!("cluster membership changed; restarting all components"),
             End::Disowned { cluster_id } => disown(&process.config, &cluster_id).await,
             End::Removed { cluster_id } => leave_cluster(&process, &cluster_id).await?,
         }
@@ -82,7 +82,8 @@ async fn run_cycle(process: &mut Process) -> anyhow::Result<End> {
 
 async fn disown(config: &Config, cluster_id: &str) {
     tracing::warn!(
-        "this machine is a copy or an earlier state of its node: its containers stop, and every part starts anew"
+        "this host is a clone of its node or was restored from a snapshot; stopping its containers and restarting \
+         all components"
     );
     let stopped = self_check::stop_containers(config, cluster_id);
     // The next cycle retries, unless the node has caught up by then.
@@ -90,7 +91,10 @@ async fn disown(config: &Config, cluster_id: &str) {
 }
 
 async fn leave_cluster(process: &Process, cluster_id: &str) -> anyhow::Result<()> {
-    tracing::warn!(cluster_id, "this node was removed from its cluster: its containers go, its state is moved aside");
+    tracing::warn!(
+        cluster_id,
+        "this node was removed from its cluster; removing its containers and moving its state aside"
+    );
     process.ports.close();
     process.dns.close();
     wipe::wipe(&process.config, cluster_id, SystemClock::new().now_ms()).await

@@ -24,7 +24,10 @@ pub(crate) fn spawn(supervisor: &Supervisor, api: &Api, queue: &Queue) {
         let api = api.clone();
         let requests = queue.lock().unwrap_or_else(PoisonError::into_inner).take();
         async move {
-            context.shutdown.run_until_cancelled(Box::pin(serve(api, requests.ok_or("it has run before")?))).await;
+            context
+                .shutdown
+                .run_until_cancelled(Box::pin(serve(api, requests.ok_or("the dashboard task cannot be restarted")?)))
+                .await;
             Ok::<(), &str>(())
         }
     });

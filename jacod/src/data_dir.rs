@@ -38,14 +38,17 @@ fn advice(error: &LockError, data_dir: &Path) -> Option<String> {
             if HOMES.iter().any(|home| data_dir.starts_with(home)) =>
         {
             Some(format!(
-                "data_dir {shown}: home directories are closed to jaco.service; take another folder, such as /srv/jaco"
+                "data_dir {shown}: jaco.service cannot access home directories; use another directory, such as \
+                 /srv/jaco"
             ))
         }
         ErrorKind::ReadOnlyFilesystem => Some(format!(
-            "data_dir {shown}: jaco.service may write to /var/lib/jaco only. To allow this folder, make it (install -d -o jaco -g jaco -m 0750 {shown}), run `systemctl edit jaco`, and write the two lines [Service] and ReadWritePaths={shown}"
+            "data_dir {shown}: jaco.service can write only to /var/lib/jaco; to allow this directory, create it \
+             (install -d -o jaco -g jaco -m 0750 {shown}), run `systemctl edit jaco`, and add the two lines \
+             [Service] and ReadWritePaths={shown}"
         )),
         ErrorKind::PermissionDenied => {
-            Some(format!("data_dir {shown}: it has to belong to the user jaco: chown -R jaco:jaco {shown}"))
+            Some(format!("data_dir {shown}: must be owned by the user jaco; run `chown -R jaco:jaco {shown}`"))
         }
         _ => None,
     }

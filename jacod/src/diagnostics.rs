@@ -80,7 +80,7 @@ impl Diagnostics for NodeDiagnostics {
 
     fn metrics(&self) -> BoxFuture<'_, Result<String, UserError>> {
         Box::pin(async {
-            self.metrics.text().await.map_err(|error| UserError::internal("the metrics cannot be written", error))
+            self.metrics.text().await.map_err(|error| UserError::internal("cannot encode the metrics", error))
         })
     }
 
@@ -101,10 +101,10 @@ impl Diagnostics for NodeDiagnostics {
             let view = self.replicated_store.view();
             let config = view.cluster().map_or_else(|| self.config.clone(), |cluster| self.config.in_cluster(cluster));
             let metrics =
-                self.metrics.text().await.unwrap_or_else(|error| format!("the figures cannot be written: {error}\n"));
+                self.metrics.text().await.unwrap_or_else(|error| format!("cannot encode the metrics: {error}\n"));
             let engine = DockerEngine::new(self.config.docker_socket.display().to_string());
             let engine = tokio::time::timeout(ENGINE, describe_engine(&engine, view.cluster())).await;
-            let late = |_elapsed| json!({ "error": format!("the engine did not answer within {ENGINE:?}") });
+            let late = |_elapsed| json!({ "error": format!("Docker did not respond within {ENGINE:?}") });
             vec![
                 file("config.yaml", config.to_yaml().into_bytes()),
                 json_file("engine.json", &engine.unwrap_or_else(late)),
@@ -121,7 +121,7 @@ impl Diagnostics for NodeDiagnostics {
 fn file(name: &str, mut data: Vec<u8>) -> DiagnosticFile {
     if data.len() > LARGEST {
         data.truncate(LARGEST);
-        data.extend_from_slice(b"\n(cut off here)\n");
+        data.extend_from_slice(b"\n(truncated)\n");
     }
     DiagnosticFile { name: name.to_owned(), data }
 }

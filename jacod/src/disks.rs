@@ -36,9 +36,9 @@ pub(crate) fn pressure(folders: &[&Path], has_pressure: bool) -> Option<String> 
     let mounts = std::fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
     folders.iter().find_map(|folder| {
         let mount = rustix::fs::statx(CWD, *folder, AtFlags::empty(), StatxFlags::MNT_ID).ok()?.stx_mnt_id;
-        let read_only = is_read_only(&mounts, mount).then_some("is read-only; `dmesg` shows whether it has failed");
+        let read_only = is_read_only(&mounts, mount).then_some("is read-only; check `dmesg` for a disk failure");
         let lack = read_only.or_else(|| lack(&rustix::fs::statvfs(*folder).ok()?, factor))?;
-        Some(format!("the disk of {} {lack}", folder.display()))
+        Some(format!("the disk containing {} {lack}", folder.display()))
     })
 }
 
@@ -54,7 +54,7 @@ fn is_read_only(mounts: &str, mount: u64) -> bool {
 fn lack(disk: &StatVfs, factor: u64) -> Option<&'static str> {
     let is_low = |free: u64, total: u64, minimum: u64| free < factor * minimum.min(total / 100);
     if is_low(disk.f_favail, disk.f_files, MIN_FREE_INODES) {
-        return Some("has almost no free inodes; find the many small files with `du --inodes`");
+        return Some("has almost no free inodes; find directories with many small files using `du --inodes`");
     }
     is_low(disk.f_bavail, disk.f_blocks, MIN_FREE_BYTES / disk.f_frsize.max(1)).then_some("is full")
 }

@@ -30,7 +30,7 @@ pub(crate) fn spawn(supervisor: &Supervisor, store: &Arc<dyn Store>, logs: &Logs
                 let FailureLine { service, replica, revision, line } = failure_line(&store.view(), &failed);
                 let subject = Subject { deployment: failed.deployment, service, replica, revision };
                 if let Err(error) = logs.record(subject, vec![line]).await {
-                    tracing::debug!(%error, "a failed request is not stored");
+                    tracing::debug!(%error, "cannot store a failed request in the logs");
                 }
             }
             Ok::<(), std::convert::Infallible>(())

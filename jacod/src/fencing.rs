@@ -50,7 +50,7 @@ impl Guard for GuardProcess {
         match self.orders.read() {
             Ok(orders) => orders.map(from_file).unwrap_or_default(),
             Err(error) => {
-                tracing::warn!(%error, "the earlier orders of the guard cannot be read");
+                tracing::warn!(%error, "cannot read the guard's previous lease and container list");
                 GuardOrders::default()
             }
         }
@@ -64,7 +64,7 @@ impl Guard for GuardProcess {
         command.arg("guard").arg("--dir").arg(self.orders.path());
         match self.orders.start(&mut command) {
             Ok(true) => Ok(()),
-            Ok(false) => Err("the guard is being started".to_owned()),
+            Ok(false) => Err("the guard is starting".to_owned()),
             Err(error) => Err(text(error)),
         }
     }

@@ -33,7 +33,7 @@ pub(crate) fn listener_address(configured: SocketAddr, is_wanted: bool) -> Socke
     match probe {
         Ok(()) => wide,
         Err(error) => {
-            tracing::warn!(%error, port = configured.port(), "the ingress cannot listen for IPv6");
+            tracing::warn!(%error, port = configured.port(), "the ingress cannot listen on IPv6");
             configured
         }
     }

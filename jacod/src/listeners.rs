@@ -52,7 +52,7 @@ pub(crate) fn check_ingress_ports(config: &Config) -> anyhow::Result<()> {
 }
 
 fn bind(key: &str, address: SocketAddr) -> anyhow::Result<TcpListener> {
-    let listener = TcpListener::bind(address).with_context(|| format!("{key} {address} cannot be bound"))?;
+    let listener = TcpListener::bind(address).with_context(|| format!("cannot bind {key} {address}"))?;
     listener.set_nonblocking(true)?;
     Ok(listener)
 }
@@ -64,10 +64,10 @@ pub(crate) async fn refuse(listener: tokio::net::TcpListener, shutdown: Cancella
             match listener.accept().await {
                 Ok((stream, client)) => {
                     drop(stream);
-                    tracing::debug!(%client, "a connection was closed: this node belongs to no cluster");
+                    tracing::debug!(%client, "closed a connection because this node is not part of a cluster");
                 }
                 Err(error) => {
-                    tracing::debug!(%error, "a connection could not be accepted");
+                    tracing::debug!(%error, "cannot accept a connection");
                     tokio::time::sleep(PAUSE).await;
                 }
             }

@@ -124,13 +124,13 @@ impl Logging {
         let level = LogLevel::parse(text).ok_or_else(|| {
             UserError::new(
                 ErrorCode::ValidationFailed,
-                format!("{text:?} is no log level; it is one of debug, info, warn, error"),
+                format!("{text:?} is not a log level; use debug, info, warn or error"),
             )
             .with("field", "level")
         })?;
         self.filter
             .reload(filter(level, self.has_traces))
-            .map_err(|error| UserError::internal("the log level could not be changed", error))?;
+            .map_err(|error| UserError::internal("cannot change the log level", error))?;
         *self.level.lock().unwrap_or_else(PoisonError::into_inner) = level;
         Ok(())
     }

@@ -255,7 +255,8 @@ fn in_force(config: &Config) -> String {
         Ok(None) => config.to_yaml(),
         Err(error) => {
             let note = format!(
-                "# What the cluster fixed cannot be read ({error}): these are the file's values. Try it as root.\n"
+                "# Cannot read the cluster-wide settings ({error}); showing the values from the file. Run the \
+                 command as root.\n"
             );
             note + &config.to_yaml()
         }
@@ -263,10 +264,10 @@ fn in_force(config: &Config) -> String {
 }
 
 fn surroundings() -> anyhow::Result<Surroundings> {
-    let hostname = nix::unistd::gethostname().context("the system's host name cannot be read")?;
+    let hostname = nix::unistd::gethostname().context("cannot read the system hostname")?;
     Ok(Surroundings {
         system_hostname: hostname.to_string_lossy().into_owned(),
-        interfaces: interfaces().context("the machine's addresses cannot be read")?,
+        interfaces: interfaces().context("cannot read the host's IP addresses")?,
         log_override: std::env::var("JACO_LOG").ok().filter(|level| !level.is_empty()),
     })
 }

@@ -115,17 +115,17 @@ impl Metrics {
         let mut registry = Registry::with_prefix("jaco");
         registry.register(
             "raft_commit_latency_seconds",
-            "Time from a proposal to this node having applied it",
+            "Time from a Raft proposal until this node applies it",
             sources.commits.0.clone(),
         );
         registry.register(
             "apply_duration_seconds",
-            "Time from the arrival of an apply to its answer",
+            "Time from the arrival of an apply request until its response",
             sources.applies.0.clone(),
         );
         registry.register(
             "token_revocation_propagation_seconds",
-            "Time from the revocation of a token to this node having applied it",
+            "Time from a token revocation until this node applies it",
             sources.revocations.0.clone(),
         );
         let (ready, lookout) = (Arc::clone(&sources.ready), Arc::clone(&sources.lookout));
@@ -150,7 +150,7 @@ impl Metrics {
             let (stream, _) = match accepted {
                 Ok(accepted) => accepted,
                 Err(error) => {
-                    tracing::warn!(%error, "a connection for metrics could not be taken");
+                    tracing::warn!(%error, "cannot accept a metrics connection");
                     tokio::time::sleep(Duration::from_millis(100)).await;
                     continue;
                 }
@@ -195,7 +195,11 @@ impl Metrics {
                 reply(StatusCode::OK, "text/plain", "ready\n".to_owned())
             }
             (&Method::GET, "/ready") => reply(StatusCode::SERVICE_UNAVAILABLE, "text/plain", "starting\n".to_owned()),
-            (_, _) => reply(StatusCode::NOT_FOUND, "text/plain", "there are /metrics and /ready\n".to_owned()),
+            (_, _) => reply(
+                StatusCode::NOT_FOUND,
+                "text/plain",
+                "not found; the available paths are /metrics and /ready\n".to_owned(),
+            ),
         }
     }
 }
@@ -212,7 +216,7 @@ struct Figures(Sources);
 
 impl std::fmt::Debug for Figures {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("Figures")
+        f.write_str("ComponentMetrics")
     }
 }
 
@@ -222,7 +226,7 @@ impl Collector for Figures {
         self.replicas(&mut encoder)?;
         self.containers(&mut encoder)?;
         if let Some(free) = (self.0.free_bytes)() {
-            gauge(&mut encoder, "disk_free_bytes", "Free space on the disk of the data directory", free)?;
+            gauge(&mut encoder, "disk_free_bytes", "Free space on the disk that holds the data directory", free)?;
         }
         ingress::ingress(&mut encoder, &self.0.ingress.stats())?;
         let view = self.0.replicated_store.view();
@@ -263,17 +267,22 @@ fn gauges(
 impl Figures {
     fn consensus(&self, encoder: &mut DescriptorEncoder<'_>) -> Result<(), std::fmt::Error> {
         let status = self.0.replicated_store.status();
-        gauge(encoder, "raft_applied_index", "Last log index applied here", status.applied_index)?;
-        gauge(encoder, "raft_term", "Term of the raft group", status.term)?;
-        gauge(encoder, "raft_is_leader", "1 while this node leads", u64::from(status.is_leader))?;
+        gauge(encoder, "raft_applied_index", "Last Raft log index applied on this node", status.applied_index)?;
+        gauge(encoder, "raft_term", "Current Raft term", status.term)?;
+        gauge(encoder, "raft_is_leader", "1 while this node is the leader", u64::from(status.is_leader))?;
         let has_majority = self.0.replicated_store.since_majority() <= jaco_api::CUT_OFF_AFTER;
-        gauge(encoder, "raft_has_majority", "1 while this node is in contact with a majority", has_majority.into())?;
-        gauge(encoder, "store_bytes", "Bytes of all records of the cluster", status.store.bytes)?;
-        gauge(encoder, "store_quota_bytes", "Bytes from which on applying is refused", status.store.quota)?;
+        gauge(encoder, "raft_has_majority", "1 while this node is in contact with a quorum", has_majority.into())?;
+        gauge(encoder, "store_bytes", "Total size of all records in the cluster state", status.store.bytes)?;
+        gauge(encoder, "store_quota_bytes", "Cluster state size at which an apply is rejected", status.store.quota)?;
         let stats = self.0.scheduling.stats();
-        counter(encoder, "scheduler_passes", "Planning passes", stats.passes)?;
+        counter(encoder, "scheduler_passes", "Scheduler planning passes", stats.passes)?;
         counter(encoder, "scheduler_commits", "Plans committed", stats.commits)?;
-        counter(encoder, "scheduler_refusals", "Plans overtaken by a newer state", stats.refusals)
+        counter(
+            encoder,
+            "scheduler_refusals",
+            "Plans rejected because the cluster state changed in the meantime",
+            stats.refusals,
+        )
     }
 
     fn replicas(&self, encoder: &mut DescriptorEncoder<'_>) -> Result<(), std::fmt::Error> {
@@ -290,7 +299,7 @@ impl Figures {
     fn containers(&self, encoder: &mut DescriptorEncoder<'_>) -> Result<(), std::fmt::Error> {
         let stats = self.0.runtime.stats().snapshot();
         counter(encoder, "runtime_container_starts", "Containers started", stats.container_starts)?;
-        counter(encoder, "runtime_container_creates", "Containers made", stats.container_creates)
+        counter(encoder, "runtime_container_creates", "Containers created", stats.container_creates)
     }
 
     fn loops(&self, encoder: &mut DescriptorEncoder<'_>) -> Result<(), std::fmt::Error> {
@@ -310,7 +319,7 @@ impl Figures {
         )?)?;
         let mut family = encoder.encode_descriptor(
             "task_errors",
-            "Failures of a task since its start",
+            "Failures of each daemon task since it started",
             None,
             MetricType::Counter,
         )?;

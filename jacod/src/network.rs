@@ -84,7 +84,7 @@ impl NodeNetwork for OwnNetwork {
             let (Ok(address), Ok(port)) = (request.address.parse(), request.port.map(u16::try_from).transpose()) else {
                 return Err(UserError::new(
                     ErrorCode::ValidationFailed,
-                    "an IPv4 address and a port below 65536 are needed",
+                    "an IPv4 address and a port below 65536 are required",
                 ));
             };
             let result = match self.discovery.try_connection(request.container_id, address, port).await? {

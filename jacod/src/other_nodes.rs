@@ -19,7 +19,7 @@ pub(crate) struct OtherDaemons(pub(crate) Option<NodeClient>);
 
 impl OtherDaemons {
     fn client(&self) -> Result<&NodeClient, UserError> {
-        self.0.as_ref().ok_or_else(|| UserError::internal("no other node can be asked", "this node has no certificate"))
+        self.0.as_ref().ok_or_else(|| UserError::internal("cannot contact other nodes", "this node has no certificate"))
     }
 
     /// Streams the Docker log of a container on that node.
@@ -100,7 +100,7 @@ fn unreachable(node: &Node, error: NodeCallError) -> UserError {
         NodeCallError::Answered(error) => error,
         NodeCallError::Unreachable { .. } | NodeCallError::Lost { .. } => UserError::new(
             ErrorCode::Unreachable,
-            format!("{} does not answer: {error}; `jaco node list` shows whether it is down", node.hostname),
+            format!("{} is not responding: {error}; run `jaco node list` to check whether it is down", node.hostname),
         )
         .with("hostname", &node.hostname),
     }

@@ -19,7 +19,7 @@ pub(crate) fn keep(config: &Config) {
     if let IpAddr::V4(address) = config.cluster_addr.ip()
         && let Err(error) = Earlier::keep(&config.data_dir, address, &interfaces().unwrap_or_default())
     {
-        tracing::debug!(%error, "the node's address cannot be noted; it may have another one after a restart");
+        tracing::debug!(%error, "cannot save the node's address; the node may use a different one after a restart");
     }
 }
 
@@ -34,8 +34,8 @@ fn note(config: &Config, interfaces: &[Interface]) -> Option<String> {
     let others: Vec<String> = others.map(|Interface { name, address }| format!("{address} ({name})")).collect();
     (config.is_address_chosen && config.advertise_ip.is_none() && !others.is_empty()).then(|| {
         format!(
-            "this node uses the address {own}, and also has {}. If other nodes do not reach it there, \
-             set listen_addr and cluster_addr in jacod.yaml, and restart jacod",
+            "this node uses the address {own}, and also has {}; if other nodes cannot reach the selected address, \
+             set listen_addr and cluster_addr in jacod.yaml and restart jacod",
             others.join(", ")
         )
     })
@@ -84,7 +84,7 @@ pub(crate) async fn until_replaced(config: &Config) -> Ipv4Addr {
         if has_own && Earlier::read(&config.data_dir) != Earlier::Nothing {
             keep(config);
         } else if !has_own && had_own {
-            tracing::warn!(address = %own, "this machine no longer has the node's address; see cluster_addr in jacod.yaml");
+            tracing::warn!(address = %own, "this host no longer has the node's address; see cluster_addr in jacod.yaml");
         }
         if has_own && next.is_none() {
             awaited = watch.ok();

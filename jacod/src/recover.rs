@@ -12,8 +12,9 @@ use serde::Serialize;
 use crate::config::Config;
 
 /// Printed before the recovery, and as the reason why `--yes` is required.
-const WARNING: &str = "this node becomes the only member of the cluster: what only the other nodes have \
-     is lost, they are refused until each has joined anew, and if they still run, both sides go on by themselves";
+const WARNING: &str = "this node becomes the only member of the cluster: anything that only the other nodes have is \
+                       lost, they are rejected until they rejoin, and if they are still running, both sides \
+                       continue independently";
 
 /// The flags of `jacod recover`.
 #[derive(Debug, clap::Args)]
@@ -48,7 +49,7 @@ impl std::fmt::Display for Recovered {
         let Recovered { data_dir, cluster_id, state_index, hostname, old_nodes } = self;
         let old = if old_nodes.is_empty() { "none".to_owned() } else { old_nodes.join(", ") };
         write!(f, "recovered cluster {cluster_id} at index {state_index} in {} on {hostname}", data_dir.display())?;
-        write!(f, "\nmembers that have to join anew, with an empty data directory: {old}")?;
+        write!(f, "\nnodes that must rejoin with an empty data directory: {old}")?;
         write!(f, "\nnext: systemctl start jaco")
     }
 }
@@ -59,7 +60,7 @@ impl std::fmt::Display for Recovered {
 /// Returns `usage` without `--yes`, and the errors of [`Recovery::run`].
 pub(crate) fn run(arguments: &RecoverArguments, config: &Config) -> Result<Recovered, UserError> {
     if !arguments.yes {
-        return Err(UserError::new(ErrorCode::Usage, format!("{WARNING}. Say --yes to do it")));
+        return Err(UserError::new(ErrorCode::Usage, format!("{WARNING}; pass --yes to confirm")));
     }
     let recovery = Recovery {
         data_dir: &config.data_dir,

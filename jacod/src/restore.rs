@@ -57,9 +57,13 @@ impl std::fmt::Display for Restored {
         let Restored { data_dir, cluster_id, snapshot_index, hostname, configured_hostname } = self;
         write!(f, "restored cluster {cluster_id} at index {snapshot_index} into {} as {hostname}", data_dir.display())?;
         if let Some(configured) = configured_hostname {
-            write!(f, "\nset `hostname: {hostname}` in jacod.yaml before the first start: it says {configured}")?;
+            write!(
+                f,
+                "\nset `hostname: {hostname}` in jacod.yaml before the first start; the configured name is \
+                 {configured}"
+            )?;
         }
-        write!(f, "\nnext: systemctl start jaco; then let the other nodes join anew")
+        write!(f, "\nnext: systemctl start jaco; then rejoin the other nodes")
     }
 }
 
@@ -96,7 +100,9 @@ pub(crate) fn run_from(
         jaco_image_store::restore_blobs(folder, data_dir).map_err(|error| {
             let folder = folder.display();
             let state = arguments.input.display();
-            let text = format!("{folder} cannot be restored: {error}; `--input {state}` restores all but the images");
+            let text = format!(
+                "cannot restore {folder}: {error}; use `--input {state}` to restore everything except the images"
+            );
             UserError { message: text, ..error.into() }
         })
     };
@@ -112,7 +118,7 @@ pub(crate) fn run_from(
 
 pub(crate) fn open_backup(path: &Path) -> Result<File, UserError> {
     File::open(path).map_err(|error| {
-        let text = format!("the backup {} cannot be opened: {error}", path.display());
+        let text = format!("cannot open the backup {}: {error}", path.display());
         UserError::new(ErrorCode::ValidationFailed, text).with("field", "input")
     })
 }

@@ -82,7 +82,7 @@ impl std::fmt::Display for Outcome {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Outcome::Plan { cluster_name, ended_at_ms, .. } => {
-                write!(f, "the newest backup of {cluster_name} is of {}", jaco_types::time_text(*ended_at_ms))
+                write!(f, "the newest backup of {cluster_name} is from {}", jaco_types::time_text(*ended_at_ms))
             }
             Outcome::Restored(restored) => restored.fmt(f),
         }
@@ -147,7 +147,7 @@ fn folder_beside(data_dir: &Path) -> Result<tempfile::TempDir, UserError> {
     made.map_err(|error| {
         UserError::new(
             ErrorCode::PermissionDenied,
-            format!("no folder can be made in {}: {error}; run it with sudo", parent.display()),
+            format!("cannot create a directory in {}: {error}; run the command with sudo", parent.display()),
         )
     })
 }
@@ -155,6 +155,7 @@ fn folder_beside(data_dir: &Path) -> Result<tempfile::TempDir, UserError> {
 fn read_login() -> Result<RepositoryLogin, UserError> {
     let mut bytes = Vec::new();
     let login = std::io::stdin().read_to_end(&mut bytes).ok().and_then(|_| RepositoryLogin::decode(&*bytes).ok());
-    login
-        .ok_or_else(|| UserError::new(ErrorCode::Usage, "standard input has no login; run `jaco restore --repository`"))
+    login.ok_or_else(|| {
+        UserError::new(ErrorCode::Usage, "no repository credentials on standard input; run `jaco restore --repository`")
+    })
 }

@@ -70,7 +70,7 @@ impl SpecOpener for StoredSpecs {
     fn open(&self, deployment: &DeploymentName, revision: u64) -> Result<Arc<DeploymentSpec>, String> {
         let view = self.store.view();
         let stored = view.get::<DeploymentRevision>(&DeploymentRevision::key_of(deployment, revision));
-        let stored = stored.ok_or_else(|| format!("revision {revision} of {deployment} is not stored any more"))?;
+        let stored = stored.ok_or_else(|| format!("revision {revision} of {deployment} no longer exists"))?;
         self.sealing
             .open_revision(&view, stored)
             .map(|clear| Arc::clone(&clear.spec))

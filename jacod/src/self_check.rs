@@ -38,12 +38,12 @@ pub(crate) async fn until_cleared(checks: &mut Checks, config: &Config, cluster_
             stop_containers(config, cluster_id).await;
             // The kernel mesh outlives the daemon, and would attract the node's traffic to this host.
             if let Err(error) = jaco_network::remove_from_host(config.engine(), config.helper_socket()).await {
-                tracing::warn!(%error, "the mesh may be left on this copy; `jacod clean-network` removes it");
+                tracing::warn!(%error, "cannot remove the mesh from this clone; run `jacod clean-network` to remove it");
             }
             std::future::pending().await
         }
         Clearance::StopUntilCaughtUp => {
-            tracing::warn!("this node was put back to an earlier state: it starts nothing until it has caught up");
+            tracing::warn!("this node was restored from a snapshot; it starts nothing until it has caught up");
             stop_containers(config, cluster_id).await;
             let check = until(checks, |check| *check != SelfCheck::PutBack).await;
             (check == SelfCheck::CaughtUp).then_some(check)
@@ -57,7 +57,7 @@ pub(crate) async fn until_cleared(checks: &mut Checks, config: &Config, cluster_
 pub(crate) async fn stop_containers(config: &Config, cluster_id: &str) {
     let engine = DockerEngine::new(config.docker_socket.display().to_string());
     while let Err(error) = jaco_runtime::stop_all(&engine, cluster_id).await {
-        tracing::warn!(%error, "the containers of this machine are not all stopped yet");
+        tracing::warn!(%error, "cannot stop all containers on this host yet; retrying");
         tokio::time::sleep(RETRY).await;
     }
 }

@@ -21,7 +21,7 @@ pub(crate) async fn stop_containers(config: &Config, runtime: &Runtime) {
     if std::fs::remove_dir(config.unix_socket.with_file_name("shutting-down")).is_err() {
         return;
     }
-    tracing::info!("the machine shuts down: its containers are stopped first");
+    tracing::info!("the host is shutting down; stopping its containers first");
     let ask_for_time = async {
         loop {
             sockets::notify(&[NotifyState::ExtendTimeoutUsec(MORE_MICROSECONDS)]);

@@ -39,7 +39,7 @@ pub(crate) struct Inherited {
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum SocketError {
     /// The control socket's directory cannot be created.
-    #[error("the folder of the control socket {path} cannot be made")]
+    #[error("cannot create the directory for the control socket {path}")]
     Folder {
         /// The socket.
         path: PathBuf,
@@ -48,13 +48,13 @@ pub(crate) enum SocketError {
         source: std::io::Error,
     },
     /// Another daemon is listening on the socket.
-    #[error("{path} is in use: another jacod runs on this socket")]
+    #[error("{path} is in use by another jacod")]
     InUse {
         /// The socket.
         path: PathBuf,
     },
     /// The control socket cannot be bound.
-    #[error("the control socket {path} cannot be bound")]
+    #[error("cannot bind the control socket {path}")]
     Control {
         /// The socket.
         path: PathBuf,
@@ -152,14 +152,14 @@ pub(crate) fn close_others(scheme: Scheme, kept: Vec<TcpListener>, addresses: &[
     if !stale.is_empty() {
         tracing::info!(
             listeners = stale.len(),
-            "kept listeners of another address are closed: {}_addr or ipv6 was changed",
+            "closing the listeners for the previous address, because {}_addr or ipv6 changed",
             scheme.as_str()
         );
         for listener in stale {
             // Shut down instead of just closing: systemd still holds a duplicate, and the new listener could not bind
             // until that is closed too.
             if let Err(error) = TcpStream::from(OwnedFd::from(listener)).shutdown(Shutdown::Both) {
-                tracing::debug!(%error, "a kept listener was closed already");
+                tracing::debug!(%error, "a retained listener was already closed");
             }
         }
         // This closes every descriptor with this name. Those in use are stored again.
@@ -184,7 +184,7 @@ pub(crate) fn bind_control(path: &Path) -> Result<std::os::unix::net::UnixListen
             nix::unistd::chown(path, None, Some(group.gid)).map_err(|error| control(error.into()))?;
         }
         Ok(None) | Err(_) => {
-            tracing::warn!(socket = %path.display(), "there is no group {GROUP}: only root can use the control socket");
+            tracing::warn!(socket = %path.display(), "group {GROUP} does not exist, so only root can use the control socket");
         }
     }
     Ok(listener)
@@ -249,7 +249,7 @@ impl KeptPorts {
             if protocol == Protocol::Tcp {
                 // systemd holds a duplicate, which would keep accepting connections.
                 if let Err(error) = TcpStream::from(socket).shutdown(Shutdown::Both) {
-                    tracing::debug!(port, %error, "a published port was closed already");
+                    tracing::debug!(port, %error, "a published port was already closed");
                 }
             }
             give_up(&port_name(protocol, port));
@@ -263,7 +263,10 @@ impl PortKeeper for KeptPorts {
             Ok(duplicate) => {
                 self.lock().insert((protocol, port), duplicate);
             }
-            Err(error) => tracing::warn!(port, %error, "a published port is closed when the node joins or leaves"),
+            Err(error) => {
+                tracing::warn!(port, %error, "cannot retain the socket of a published port; it will close when the \
+                                              node joins or leaves a cluster")
+            }
         }
         hand_over(&port_name(protocol, port), socket);
     }
@@ -278,7 +281,7 @@ impl PortKeeper for KeptPorts {
 fn hand_over(name: &str, socket: BorrowedFd<'_>) {
     let state = [NotifyState::FdStore, NotifyState::FdName(name)];
     if let Err(error) = sd_notify::notify_with_fds(&state, &[socket]) {
-        tracing::warn!(%error, name, "a socket could not be handed to the service manager");
+        tracing::warn!(%error, name, "cannot pass a socket to systemd");
     }
 }
 
@@ -290,7 +293,7 @@ fn give_up(name: &str) {
 /// Sends state notifications to systemd. Does nothing without systemd.
 pub(crate) fn notify(state: &[NotifyState<'_>]) {
     if let Err(error) = sd_notify::notify(state) {
-        tracing::warn!(%error, "the service manager could not be notified");
+        tracing::warn!(%error, "cannot notify systemd");
     }
 }
 

@@ -23,7 +23,7 @@ impl Traffic for ClusterTraffic {
             let (here, (), ()) = tokio::join!(here, others, self.discovery.withdraw(&container_id));
             self.discovery.await_callers(&container_id).await;
             if let WithdrawalResult::InFlight(left) = here {
-                tracing::info!(container = %container_id, left, "stopped with requests in flight: their time was over");
+                tracing::info!(container = %container_id, left, "drain timed out; stopping the container with requests in flight");
             }
         })
     }

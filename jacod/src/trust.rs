@@ -32,7 +32,7 @@ impl Trust {
         let Some(record) = directory.read_join()? else { return Ok(None) };
         let Some(installed) = directory.load()? else { return Ok(None) };
         let credential = Credential::new(&installed.certificate, &installed.key, &installed.authority)
-            .context("the node's certificate cannot be used")?;
+            .context("cannot use the node certificate")?;
         Ok(Some(Trust {
             record,
             authorities: LiveAuthorities::new(&installed.authorities)?,

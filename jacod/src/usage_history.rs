@@ -111,7 +111,7 @@ impl Sampler {
                 && let Some(report) = pressure_report(&self.store.view(), self.node, found.clone())
                 && let Err(error) = commit(&self.store, report).await
             {
-                tracing::debug!(%error, "the state of the disks is reported with the next sample");
+                tracing::debug!(%error, "cannot report the disk state; retrying with the next sample");
             }
         }
     }
@@ -145,7 +145,7 @@ impl Sampler {
             }
             let measured = self.engine.volume_sizes().await;
             sizes.send_replace(measured.unwrap_or_else(|error| {
-                tracing::warn!(%error, "the sizes of volumes could not be measured");
+                tracing::warn!(%error, "cannot measure volume sizes");
                 Sizes::new()
             }));
             sleep(VolumeSchedule::pause_after(began.elapsed())).await;

@@ -51,7 +51,7 @@ pub(crate) fn run(arguments: &VerifyArguments) -> Result<Content, UserError> {
         .permissions(PermissionsExt::from_mode(0o700))
         .tempdir()
         .map_err(|error| {
-            UserError::internal("no temporary directory can be made; TMPDIR names another place", error)
+            UserError::internal("cannot create a temporary directory; set TMPDIR to another location", error)
         })?;
     let reader = Reader { version: VERSION, feature_level: FEATURE_LEVEL };
     let backup = rehearse_restore(open_backup(&arguments.input)?, reader, recovery_key.as_ref(), directory.path())?;

@@ -51,7 +51,7 @@ impl Watchdog {
                     if hanging.is_empty() {
                         feed();
                     } else {
-                        tracing::error!(tasks = ?hanging, "tasks hang: the service manager will restart jacod");
+                        tracing::error!(tasks = ?hanging, "tasks are hung; systemd will restart jacod");
                     }
                     tokio::time::sleep(patience / FEEDS).await;
                 }

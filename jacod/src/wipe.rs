@@ -22,19 +22,19 @@ pub(crate) async fn wipe(config: &Config, cluster_id: &str, now_ms: u64) -> anyh
     // The guard keeps its container list, and the firewall its rules, as long as a container may remain.
     if remove_containers(config, cluster_id).await {
         if let Err(error) = crate::fencing::orders_dir(config).write(&jaco_guard::GuardOrders::default()) {
-            tracing::warn!(%error, "the guard still has its orders");
+            tracing::warn!(%error, "cannot clear the guard's lease and container list");
         }
         if let Err(error) = jaco_network::remove_from_host(config.engine(), config.helper_socket()).await {
-            tracing::warn!(%error, "rules or routes of the cluster are left; `jacod clean-network` removes them");
+            tracing::warn!(%error, "cannot remove the cluster's firewall rules or routes; run `jacod clean-network` to remove them");
         }
     }
     // The directory does not exist if no container had secrets.
     drop(std::fs::remove_dir_all(crate::files::layout(config).secrets));
     let data_dir = config.data_dir.clone();
     let moved = tokio::task::spawn_blocking(move || move_aside(&data_dir, now_ms));
-    let kept = moved.await?.context("the state of the cluster that this node left cannot be moved aside")?;
+    let kept = moved.await?.context("cannot move aside the state of the cluster that this node left")?;
     if let Some(path) = kept {
-        tracing::warn!(path = %path.display(), "the state of the cluster that this node left is kept here for 7 days");
+        tracing::warn!(path = %path.display(), "keeping the state of the cluster that this node left for 7 days");
     }
     Ok(())
 }
@@ -45,11 +45,12 @@ async fn remove_containers(config: &Config, cluster_id: &str) -> bool {
     let engine = DockerEngine::new(config.docker_socket.display().to_string());
     let mut fails_since = None;
     while let Err(error) = jaco_runtime::wipe(&engine, cluster_id).await {
-        tracing::warn!(%error, "containers of the cluster that this node left are not all gone yet");
+        tracing::warn!(%error, "cannot remove all containers of the cluster that this node left yet");
         if fails_since.get_or_insert_with(Instant::now).elapsed() >= PATIENCE {
             tracing::error!(
                 cluster_id,
-                "containers of the cluster that this node left are still there: remove those with this label by hand"
+                "containers of the cluster that this node left remain; manually remove the containers labeled with \
+                 this cluster ID"
             );
             return false;
         }

@@ -6,7 +6,7 @@ use crate::v1;
 
 /// A wire value that is missing, or unknown to this version.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{what} {value} is not known to this version")]
+#[error("unknown {what} {value}")]
 pub struct Unknown {
     /// The kind of value.
     pub what: &'static str,

@@ -58,7 +58,7 @@ pub fn from_status(status: &Status) -> UserError {
             Some(code) => UserError { code, message: detail.message, details: detail.details },
             None => UserError { code: ErrorCode::Internal, message: detail.message, details: detail.details }.with(
                 "reason",
-                format!("the daemon answered with code {:?}, which this version does not know", detail.code),
+                format!("the daemon returned error code {:?}, which this version does not support", detail.code),
             ),
         };
     }

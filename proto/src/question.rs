@@ -68,5 +68,5 @@ questions! {
 /// Decodes another node's response.
 pub fn decode_answer<Q: Question>(answer: bytes::Bytes) -> Result<Q::Answer, jaco_types::UserError> {
     prost::Message::decode(answer)
-        .map_err(|error| jaco_types::UserError::internal(format!("the answer to {} cannot be read", Q::PATH), error))
+        .map_err(|error| jaco_types::UserError::internal(format!("cannot decode the response to {}", Q::PATH), error))
 }

@@ -4,70 +4,86 @@
 const COMMANDS: &[(&[&str], &str)] = &[
     (
         &["create", "deploy", "install", "replace", "update", "patch", "edit", "set"],
-        "`jaco apply` deploys a compose file, and changes what runs by it",
+        "use `jaco apply` to deploy a compose file or update a deployment",
     ),
     (
         &["stack", "compose"],
-        "`jaco apply` deploys a compose file, `jaco get deployments` lists them, `jaco delete <deployment>` removes one",
+        "use `jaco apply` to deploy a compose file, `jaco get deployments` to list deployments, and `jaco delete \
+         <deployment>` to delete one",
     ),
-    (&["rm", "remove", "uninstall", "destroy"], "`jaco delete <deployment>` removes a deployment; its volumes stay"),
+    (
+        &["rm", "remove", "uninstall", "destroy"],
+        "use `jaco delete <deployment>` to delete a deployment; its volumes are kept",
+    ),
     (
         &["describe", "inspect", "show"],
-        "`jaco get deployment <deployment>` and `jaco get replica <replica>` tell everything about one",
+        "use `jaco get deployment <deployment>` or `jaco get replica <replica>` to show details",
     ),
     (
         &["service", "services", "svc", "container", "containers", "pods", "replicas"],
-        "`jaco get replicas` shows services, images and nodes",
+        "use `jaco get replicas` to list services, images and nodes",
     ),
-    (&["deployment", "deployments", "projects"], "`jaco get deployments` lists them"),
-    (&["route", "routes", "ingress", "port"], "`jaco get routes` lists them"),
-    (&["all"], "`jaco status` shows everything"),
+    (&["deployment", "deployments", "projects"], "use `jaco get deployments` to list deployments"),
+    (&["route", "routes", "ingress", "port"], "use `jaco get routes` to list routes"),
+    (&["all"], "use `jaco status` for an overview"),
     (
         &["config", "lint", "check"],
-        "`jaco validate` checks the files, `jaco apply --dry-run` says what would change, `jaco context list` shows the clusters",
+        "use `jaco validate` to check the files, `jaco apply --dry-run` to show what would change, or `jaco context \
+         list` to list clusters",
     ),
-    (&["diff", "plan"], "`jaco apply --dry-run` says what would change"),
-    (&["build"], "`jaco apply` builds what has changed, and `jaco apply --build` everything"),
-    (&["pull"], "`jaco apply --pull` takes the images that the tags have now"),
-    (&["images"], "`jaco image list` lists them"),
-    (&["attach", "log"], "`jaco logs <deployment>/<service> -f` follows what the containers print"),
-    (&["wait", "watch"], "`jaco apply --wait` waits until everything runs, `jaco status --watch` shows every change"),
+    (&["diff", "plan"], "use `jaco apply --dry-run` to show what would change"),
+    (&["build"], "use `jaco apply` to build changed services, or `jaco apply --build` to build all services"),
+    (&["pull"], "use `jaco apply --pull` to resolve image tags again and pull newer images"),
+    (&["images"], "use `jaco image list` to list images"),
+    (&["attach", "log"], "use `jaco logs <deployment>/<service> -f` to follow container logs"),
+    (
+        &["wait", "watch"],
+        "use `jaco apply --wait` to wait until all replicas are running, or `jaco status --watch` to watch for \
+         changes",
+    ),
     (
         &["undo", "revert"],
-        "`jaco rollback <deployment>` goes back, `jaco history <deployment>` lists where to, `jaco status --watch` follows",
+        "use `jaco rollback <deployment>` to roll back, `jaco history <deployment>` to list revisions, and `jaco \
+         status --watch` to watch progress",
     ),
-    (&["info", "cluster-info", "swarm"], "`jaco cluster status` shows the cluster"),
-    (&["init"], "`jaco cluster init` makes this node the first of a cluster"),
-    (&["join"], "`jaco node join` has this node join a cluster"),
-    (&["certificates", "certs"], "`jaco certificate list` lists them"),
-    (&["volumes"], "`jaco volume list` lists them"),
-    (&["secrets"], "`jaco secret list` lists them"),
-    (&["login", "logout"], "`jaco registry login` stores a login for all nodes"),
-    (&["nodes"], "`jaco node list` lists them"),
-    (&["stats"], "`jaco top` shows what nodes and replicas use"),
-    (&["cordon"], "`jaco node cordon <hostname>` keeps new replicas off a node"),
-    (&["drain"], "`jaco node drain <hostname>` empties a node"),
-    (&["uncordon"], "`jaco node uncordon <hostname>` lets a node take replicas again"),
-    (&["use", "use-context", "contexts"], "`jaco context use <name>` chooses a cluster"),
-    (&["upgrade"], "`jaco cluster upgrade` installs a release on all nodes, `jaco self-upgrade` on this one"),
-    (&["completion"], "`jaco completions <shell>` prints the script"),
+    (&["info", "cluster-info", "swarm"], "use `jaco cluster status` to show the cluster status"),
+    (&["init"], "use `jaco cluster init` to create a cluster on this node"),
+    (&["join"], "use `jaco node join` to join this node to a cluster"),
+    (&["certificates", "certs"], "use `jaco certificate list` to list certificates"),
+    (&["volumes"], "use `jaco volume list` to list volumes"),
+    (&["secrets"], "use `jaco secret list` to list secrets"),
+    (&["login", "logout"], "use `jaco registry login` to store registry credentials for all nodes"),
+    (&["nodes"], "use `jaco node list` to list nodes"),
+    (&["stats"], "use `jaco top` to show the resource usage of nodes and replicas"),
+    (&["cordon"], "use `jaco node cordon <hostname>` to stop scheduling new replicas on a node"),
+    (&["drain"], "use `jaco node drain <hostname>` to move all replicas off a node"),
+    (&["uncordon"], "use `jaco node uncordon <hostname>` to make a node schedulable again"),
+    (&["use", "use-context", "contexts"], "use `jaco context use <name>` to switch clusters"),
+    (&["upgrade"], "use `jaco cluster upgrade` to upgrade all nodes, or `jaco self-upgrade` to upgrade this node"),
+    (&["completion"], "use `jaco completions <shell>` to print the completion script"),
 ];
 
 /// Options of the other tools, with the hint for each. The hint is the same for every command.
 const OPTIONS: &[(&[&str], &str)] = &[
-    (&["-n", "--namespace", "-A", "--all-namespaces"], "there are no namespaces: a deployment is found by its name"),
-    (&["--scale"], "`jaco scale <deployment>/<service>=<number>` changes the number of replicas"),
+    (
+        &["-n", "--namespace", "-A", "--all-namespaces"],
+        "JACO has no namespaces, so a deployment is identified by its name alone",
+    ),
+    (&["--scale"], "use `jaco scale <deployment>/<service>=<number>` to change the number of replicas"),
     (&["--build"], "only `jaco apply` builds images"),
     (
         &["-p"],
-        "only `apply` and `validate` take -p; other commands \
-         name the deployment, and `registry login` has --password-stdin",
+        "only `apply` and `validate` accept -p; other commands take the deployment name as an argument, and \
+         `registry login` has --password-stdin",
     ),
-    (&["--project-name"], "`deployment:` in jaco.yaml names the deployment, or else `name:` in the compose file"),
-    (&["-l", "--selector"], "write a service as deployment/service"),
-    (&["-t", "--timestamps"], "`-o json` shows the time of each line"),
-    (&["-R", "--recursive", "-k", "--kustomize"], "name one file or folder for each deployment"),
-    (&["--volumes"], "volumes stay when a deployment is deleted; `jaco volume remove` removes them"),
+    (
+        &["--project-name"],
+        "the deployment name comes from `deployment:` in jaco.yaml, or else from `name:` in the compose file",
+    ),
+    (&["-l", "--selector"], "specify a service as deployment/service"),
+    (&["-t", "--timestamps"], "use `-o json` to show the timestamp of each line"),
+    (&["-R", "--recursive", "-k", "--kustomize"], "specify one file or directory per deployment"),
+    (&["--volumes"], "volumes are kept when a deployment is deleted; use `jaco volume remove` to remove them"),
 ];
 
 /// Returns the hint for another tool's command.
@@ -82,7 +98,7 @@ pub fn option(word: &str) -> Option<&'static str> {
 
 /// Returns the hint for grep's context line options.
 pub fn option_of_grep(command: &str, word: &str) -> Option<&'static str> {
-    let advice = "for the lines around a match, find its time with -t, and give --since and --until";
+    let advice = "to see the lines around a match, find its timestamp with -t, then pass --since and --until";
     (command == "jaco logs" && ["-A", "-B", "-C"].contains(&word)).then_some(advice)
 }
 

@@ -5,11 +5,11 @@ use clap::Command;
 /// The heading of each group, and its commands in display order. Names that match no command are skipped.
 const GROUPS: [(&str, &[&str]); 5] = [
     (
-        "Run something",
+        "Deploy and update",
         &["apply", "scale", "restart", "stop", "start", "rollout", "rollback", "history", "job", "delete", "validate"],
     ),
     (
-        "See what runs, and why not",
+        "Monitor and troubleshoot",
         &["status", "ui", "logs", "top", "alert", "events", "get", "network", "explain", "audit"],
     ),
     (
@@ -17,7 +17,7 @@ const GROUPS: [(&str, &[&str]); 5] = [
         &["exec", "run", "cp", "port-forward", "volume", "image", "push", "secret", "sandbox"],
     ),
     (
-        "Make and keep a cluster",
+        "Manage the cluster",
         &[
             "doctor",
             "cluster",
@@ -31,17 +31,18 @@ const GROUPS: [(&str, &[&str]); 5] = [
             "debug",
         ],
     ),
-    ("Use this program", &["context", "completions", "help", "version", "whoami"]),
+    ("Client commands", &["context", "completions", "help", "version", "whoami"]),
 ];
 
 const EXAMPLES: &str = "\
+\
 Examples:
-  jaco apply --wait              deploy the compose file in this folder
-  jaco status shop               how the deployment shop is doing
-  jaco logs shop/web -f          what its service web prints
+  jaco apply --wait              deploy the compose file in this directory
+  jaco status shop               show the status of the deployment shop
+  jaco logs shop/web -f          follow the logs of its web service
 
-`jaco help <command>` shows a command's options; `jaco <command> --help` also
-those that every command takes: -o json, --context, --server, --timeout, …
+`jaco help <command>` shows a command's options. `jaco <command> --help` also
+shows the global options: -o json, --context, --server, --timeout, …
 ";
 
 /// Returns the help text, at most 80 columns wide.
@@ -64,7 +65,7 @@ pub fn text(command: &Command) -> String {
 fn line(command: &Command, name: &str) -> Option<String> {
     // The parser adds this command itself, after this text is rendered.
     if name == "help" {
-        return Some(entry(name, "Show the help of a command"));
+        return Some(entry(name, "Show help for a command"));
     }
     let command = command.find_subcommand(name).filter(|command| !command.is_hide_set())?;
     Some(entry(name, &command.get_about()?.to_string()))

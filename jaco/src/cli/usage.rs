@@ -32,13 +32,17 @@ pub fn explain(error: &clap::Error, arguments: &[OsString], deployment_here: &dy
             if first(ContextKind::InvalidSubcommand)
                 .is_some_and(|word| command == "jaco rollout" && word == "undo") =>
         {
-            Some("`jaco rollback <deployment>` goes back, and `jaco rollout abort` ends a rollout under way".to_owned())
+            Some(
+                "use `jaco rollback <deployment>` to roll back, or `jaco rollout abort` to abort a rollout in \
+                 progress"
+                    .to_owned(),
+            )
         }
         ErrorKind::InvalidSubcommand
             if first(ContextKind::InvalidSubcommand)
                 .is_some_and(|word| command == "jaco rollout" && word == "history") =>
         {
-            Some("`jaco history <deployment>` lists the revisions".to_owned())
+            Some("use `jaco history <deployment>` to list revisions".to_owned())
         }
         ErrorKind::InvalidSubcommand => first(ContextKind::InvalidSubcommand)
             .map(|word| unknown_command(&command, &word, suggestion(error, ContextKind::SuggestedSubcommand, &word))),
@@ -91,25 +95,25 @@ fn unknown_command(command: &str, word: &str, suggestion: Option<String>) -> Str
     let way_out = match (known, suggestion) {
         (Some(known), _) => known.to_owned(),
         (None, Some(suggestion)) => format!("did you mean `{command} {suggestion}`?"),
-        (None, None) if command == "jaco" => "`jaco help` lists the commands".to_owned(),
-        (None, None) => format!("`{command} --help` lists what there is"),
+        (None, None) if command == "jaco" => "run `jaco help` to list the commands".to_owned(),
+        (None, None) => format!("run `{command} --help` to list the commands"),
     };
-    format!("`{command} {word}` is no command; {way_out}")
+    format!("unknown command `{command} {word}`; {way_out}")
 }
 
 fn unknown_option(command: &str, word: &str, suggestion: Option<String>) -> String {
     let known = advice::option_of_grep(command, word).or(advice::option(word)).map(str::to_owned);
     let way_out = known
         .or_else(|| instead_of_option(command, word, suggestion))
-        .unwrap_or_else(|| format!("`{command} --help` lists the options"));
-    format!("`{command}` has no option {word}; {way_out}")
+        .unwrap_or_else(|| format!("run `{command} --help` to list the options"));
+    format!("unknown option {word} for `{command}`; {way_out}")
 }
 
 /// Suggests what to use instead of an unknown option.
 fn instead_of_option(command: &str, word: &str, suggestion: Option<String>) -> Option<String> {
     let definition = options::definition_of(command)?;
     if let Some(arguments) = options::arguments_for(&definition, word) {
-        return Some(format!("write its value alone: `{command} {arguments}`"));
+        return Some(format!("pass the value as a positional argument: `{command} {arguments}`"));
     }
     let meant = options::meant(&definition, word, suggestion).filter(|meant| !HARMFUL.contains(&meant.as_str()))?;
     Some(format!("did you mean {meant}?"))
@@ -125,41 +129,41 @@ fn unknown_value(error: &clap::Error) -> Option<String> {
     let last = possible.pop()?;
     let choice = if possible.is_empty() { last } else { format!("{} or {last}", possible.join(", ")) };
     let tip = suggestion(error, ContextKind::SuggestedValue, &word).map(|meant| format!("; did you mean {meant}?"));
-    Some(format!("{name} takes {choice}, not {word:?}{}", tip.unwrap_or_default()))
+    Some(format!("{name} must be {choice}, not {word:?}{}", tip.unwrap_or_default()))
 }
 
 /// Explains an extra positional argument. It is often a service name, which must be written as deployment/service.
 fn one_word_too_many(command: &str, word: &str, arguments: &[OsString], usage: &str) -> String {
     // The word may be the secret itself, so do not echo it.
     if command == "jaco logs purge" {
-        return format!("`{command}` takes its text from a prompt, a pipe or --file, never from an argument");
+        return format!("`{command}` reads its text from a prompt, a pipe or --file, never from an argument");
     }
     let place = arguments.iter().position(|argument| argument == word).unwrap_or_default();
     let before = place.checked_sub(1).and_then(|before| arguments[before].to_str()).unwrap_or_default();
     let way_out = if usage.contains("/SERVICE") && !before.is_empty() && !before.contains(['/', '-']) {
-        format!("a service is written behind its deployment: `{command} {before}/{word}`")
+        format!("specify a service as deployment/service: `{command} {before}/{word}`")
     } else if command == "jaco rollback" && word.parse::<u64>().is_ok() {
-        format!("a revision is written as `--to {word}`")
+        format!("specify the revision as `--to {word}`")
     } else if command.ends_with("apply") || command.ends_with("validate") {
-        "one file or folder is enough, and further compose files follow `-f`".to_owned()
+        "pass one file or directory, and add more compose files with `-f`".to_owned()
     } else {
-        format!("`{command} --help` shows what it takes")
+        format!("run `{command} --help` for usage")
     };
-    format!("`{command}` does not know what to do with {word:?}; {way_out}")
+    format!("unexpected argument {word:?} for `{command}`; {way_out}")
 }
 
 fn missing_words(command: &str, missing: &[String], deployment_here: &dyn Fn() -> Option<String>) -> String {
     let names = missing.join(" and ");
     let way_out = match missing {
         [name] if name.starts_with("<DEPLOYMENT") => match deployment_here() {
-            Some(here) => format!("the project here is {here}: `{command} {here}`"),
-            None => "`jaco get deployments` lists the deployments".to_owned(),
+            Some(here) => format!("for the project in this directory ({here}), run `{command} {here}`"),
+            None => "run `jaco get deployments` to list deployments".to_owned(),
         },
-        [name] if name == "<REPLICA>" => "`jaco get replicas` lists the replicas".to_owned(),
-        [name] if name == "<HOSTNAME>" => "`jaco node list` lists the nodes".to_owned(),
-        _ => format!("`{command} --help` explains it"),
+        [name] if name == "<REPLICA>" => "run `jaco get replicas` to list replicas".to_owned(),
+        [name] if name == "<HOSTNAME>" => "run `jaco node list` to list nodes".to_owned(),
+        _ => format!("run `{command} --help` for usage"),
     };
-    format!("`{command}` needs {names}; {way_out}")
+    format!("`{command}` requires {names}; {way_out}")
 }
 
 /// Returns the parser's own error text and tip, without the usage block.

@@ -54,12 +54,13 @@ pub enum Command {
 /// Arguments of `alert add`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
-What each kind asks for:
-  slack, discord, webhook   the URL of the webhook
+\
+What to enter for each kind:
+  slack, discord, webhook   the webhook URL
   ntfy        https://ntfy.sh/TOPIC, with USER:PASSWORD@ or :TOKEN@ if needed
-  telegram    the token of the bot
+  telegram    the bot token
   mail        smtp://USER:PASSWORD@HOST (STARTTLS, 587) or smtps://… (465)
-  heartbeat   a URL that is called each minute while the cluster has a leader")]
+  heartbeat   a URL to call every minute while the cluster has a leader")]
 pub struct AddArguments {
     /// The kind of target.
     #[arg(value_name = "KIND", hide_possible_values = true)]
@@ -103,13 +104,13 @@ impl Service {
     /// Returns the kind's API name and the prompt for its secret.
     fn words(self) -> (&'static str, &'static str) {
         match self {
-            Service::Slack => ("slack", "URL of the webhook"),
-            Service::Discord => ("discord", "URL of the webhook"),
-            Service::Ntfy => ("ntfy", "URL of the topic"),
-            Service::Telegram => ("telegram", "Token of the bot"),
-            Service::Mail => ("mail", "URL of the server, as smtp://USER:PASSWORD@HOST"),
-            Service::Webhook => ("webhook", "URL of the webhook"),
-            Service::Heartbeat => ("heartbeat", "URL to call each minute"),
+            Service::Slack => ("slack", "Webhook URL"),
+            Service::Discord => ("discord", "Webhook URL"),
+            Service::Ntfy => ("ntfy", "Topic URL"),
+            Service::Telegram => ("telegram", "Bot token"),
+            Service::Mail => ("mail", "Server URL (smtp://USER:PASSWORD@HOST)"),
+            Service::Webhook => ("webhook", "Webhook URL"),
+            Service::Heartbeat => ("heartbeat", "URL to call every minute"),
         }
     }
 }
@@ -117,7 +118,7 @@ impl Service {
 fn parse_length(text: &str) -> Result<Duration, String> {
     Some(parse_duration(text)?)
         .filter(|length| length.as_secs() > 0)
-        .ok_or_else(|| "it is under a second; --end ends a silence".to_owned())
+        .ok_or_else(|| "the duration must be at least 1s; use --end to end a silence".to_owned())
 }
 
 pub async fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), Failure> {
@@ -159,8 +160,8 @@ async fn addition(arguments: &AddArguments) -> Result<AddAlertTargetRequest, Use
     let (service, prompt) = arguments.service.words();
     if arguments.misplaced_url.is_some() {
         let text = format!(
-            "the URL is a secret, so it is no argument: run `jaco alert add {service}` and type it, or give it by a pipe \
-             or --file. A name goes after --name"
+            "the URL is a secret and cannot be passed as an argument; run `jaco alert add {service}` and enter it \
+             at the prompt, or use a pipe or --file. To name the target, use --name"
         );
         return Err(UserError::new(ErrorCode::Usage, text));
     }

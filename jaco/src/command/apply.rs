@@ -34,12 +34,13 @@ use crate::wait::Target;
 /// Arguments of `apply`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
+\
 Examples:
-  jaco apply                          what lies in this folder
-  jaco apply compose.yml --wait       a compose file, until everything runs
-  jaco apply shop/ --dry-run          what would change
-  jaco apply -e TAG=1.4               with this value for ${TAG}
-  jaco apply --preview pr-42          a copy for three days")]
+  jaco apply                          deploy the project in this directory
+  jaco apply compose.yml --wait       deploy a file and wait until it runs
+  jaco apply shop/ --dry-run          show what would change
+  jaco apply -e TAG=1.4               set the value of ${TAG}
+  jaco apply --preview pr-42          create a preview for three days")]
 pub struct Arguments {
     #[command(flatten)]
     files: Selection,
@@ -168,7 +169,8 @@ fn preview_files(files: &Selection, label: &str, invocation: &Invocation<'_>) ->
     }
     let errors = read(&files.as_preview(), invocation.environment()).errors;
     if errors.is_empty() {
-        let text = "these files name no deployment; `jaco validate` says why, and -p names the original";
+        let text = "cannot determine the deployment name from these files; run `jaco validate` for details, or name \
+                    the original deployment with -p";
         return Err(UserError::new(ErrorCode::ValidationFailed, text).into());
     }
     // Scripts rely on this code for files without a deployment name, whatever the underlying error is.
@@ -191,7 +193,8 @@ async fn copy_from_compose(
     invocation: &Invocation<'_>,
 ) -> Result<(), UserError> {
     for volume in volumes {
-        let text = format!("Copied {}. Compose's own volume stays as a way back.", one_line(&volume.to_string()));
+        let text =
+            format!("Copied {}. The original Compose volume is kept for rollback.", one_line(&volume.to_string()));
         Transfer::of_compose(client, volume, invocation).await?.next().await?;
         if invocation.speaks_text() {
             invocation.note(&text);
@@ -203,7 +206,7 @@ async fn copy_from_compose(
 /// Returns the failure for rejected files. A rejection without any error would be a bug in the client.
 fn refused(errors: Vec<UserError>) -> Failure {
     if errors.is_empty() {
-        return UserError::internal("the manifest was refused", "no reason was given").into();
+        return UserError::internal("the manifest was rejected", "no reason was given").into();
     }
     Failure::Errors(errors)
 }
@@ -225,7 +228,7 @@ async fn request(
     for path in &found.missing {
         // A skipped build step must not replace a site with an empty directory.
         if arguments.files.strict || filled.contains(path) {
-            return Err(missing(path, "; create it, also if it is to be empty").into());
+            return Err(missing(path, "; create it, even if it should be empty").into());
         }
         invocation.warn(&missing(path, MOUNTED_EMPTY).message);
         let separator = if texts.compose_yaml.ends_with('\n') { "" } else { "\n" };

@@ -34,7 +34,7 @@ fn parse_type(name: &str) -> Result<String, String> {
     let known = audit_type(name.trim());
     known
         .map(str::to_owned)
-        .ok_or_else(|| format!("{name:?} is no type of audit event; the types are {}", AUDIT_TYPES.join(", ")))
+        .ok_or_else(|| format!("unknown audit event type {name:?}; valid types are {}", AUDIT_TYPES.join(", ")))
 }
 
 pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(), Failure> {
@@ -57,7 +57,7 @@ pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(
             return Err(UserError::new(
                 ErrorCode::Unreachable,
                 format!(
-                    "the audit log did not arrive within {}; --timeout sets a longer deadline",
+                    "timed out after {} waiting for the audit log; use --timeout to wait longer",
                     duration(deadline.length())
                 ),
             )
@@ -84,7 +84,7 @@ impl Log {
 impl Resumable for Log {
     type Message = AuditQueryResponse;
 
-    const NAME: &'static str = "the audit events";
+    const NAME: &'static str = "the audit event stream";
 
     async fn open(&mut self, client: &Client, deadline: Deadline) -> Result<Events<AuditQueryResponse>, UserError> {
         if self.request.after.is_some() {

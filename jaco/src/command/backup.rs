@@ -120,7 +120,8 @@ async fn export(arguments: &Export, invocation: &Invocation<'_>) -> Result<(), F
     let deadline = invocation.deadline(WHOLE);
     let (backup, images) = write(&invocation.connect().await?, file, deadline).await?;
     for image in images.values() {
-        invocation.warn(&format!("the backup leaves out the image {image}, which no registry has; --dir saves it"));
+        invocation
+            .warn(&format!("the backup omits image {image}, which is not in any registry; use --dir to include it"));
     }
     invocation.printer().show(&backup)
 }
@@ -138,21 +139,19 @@ async fn write(
     let mut pieces = client.backup(deadline).await?;
     let done = loop {
         let Some(next) = deadline.limit(pieces.next()).await else {
-            let text = format!(
-                "the backup was not complete within {}s; --timeout sets a longer deadline",
-                deadline.length().as_secs()
-            );
+            let text =
+                format!("the backup timed out after {}s; use --timeout to wait longer", deadline.length().as_secs());
             return Err(UserError::new(ErrorCode::Unreachable, text));
         };
         match next?.and_then(|message| message.part) {
             Some(Part::Data(data)) => partial.write_all(&data).map_err(failed)?,
             Some(Part::Done(done)) => break done,
-            None => return Err(broken("the connection ended before the backup did")),
+            None => return Err(broken("the connection closed before the backup was complete")),
         }
     };
     let (bytes, sha256) = (partial.bytes, partial.hex());
     if (bytes, &sha256) != (done.bytes, &done.sha256) {
-        return Err(broken("what arrived is not what was sent"));
+        return Err(broken("the received data does not match its checksum"));
     }
     partial.inner.commit(file, Durability::Full).map_err(failed)?;
     let backup = Backup {
@@ -166,18 +165,17 @@ async fn write(
 }
 
 fn broken(reason: &str) -> UserError {
-    UserError::new(ErrorCode::Unreachable, format!("the backup was not written: {reason}; try again"))
+    UserError::new(ErrorCode::Unreachable, format!("cannot write the backup: {reason}; try again"))
 }
 
 fn cannot_write(path: &Path, error: &io::Error) -> UserError {
     let reason = match path.parent().filter(|folder| !folder.as_os_str().is_empty()) {
         Some(folder) if error.kind() == io::ErrorKind::NotFound && !folder.exists() => {
-            format!("there is no folder {}; make it, mount its disk, or choose another path", folder.display())
+            format!("directory {} does not exist; create it, mount its disk, or choose another path", folder.display())
         }
         Some(_) | None => error.to_string(),
     };
-    UserError::new(ErrorCode::Usage, format!("{} cannot be written: {reason}", path.display()))
-        .with("path", path.display())
+    UserError::new(ErrorCode::Usage, format!("cannot write {}: {reason}", path.display())).with("path", path.display())
 }
 
 /// Rewrites `backup --output <path>` as `backup --file <path>`, unless the value is an output format.

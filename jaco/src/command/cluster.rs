@@ -87,8 +87,10 @@ async fn init(arguments: &InitArguments, invocation: &Invocation<'_>) -> Result<
             let Ok(status) = daemon_ready::until_initialized(invocation, deadline).await else {
                 return Err(error.into());
             };
-            invocation
-                .warn("the daemon's answer was lost, and the cluster is there: what follows is what was asked for");
+            invocation.warn(
+                "the daemon's response was lost, but the cluster exists; the values below are the ones that this \
+                 command requested",
+            );
             let answer = InitResponse {
                 cluster_id: status.cluster_id,
                 cluster_name: status.cluster_name,
@@ -116,7 +118,7 @@ async fn init(arguments: &InitArguments, invocation: &Invocation<'_>) -> Result<
     };
     invocation.printer().show(&view)?;
     if let Some(Err(error)) = context {
-        invocation.warn(&format!("the cluster was made, but no context was written: {}", error.message));
+        invocation.warn(&format!("the cluster was created, but the context file was not written: {}", error.message));
     }
     Ok(settled?)
 }

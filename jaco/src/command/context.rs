@@ -77,7 +77,7 @@ fn check_name(name: &str, clusters_file: &Path) -> Result<(), UserError> {
         return Ok(());
     }
     let text = format!(
-        "{name:?} cannot be a context's name: give another one with --name, of letters, digits, `-`, `_` and `.`"
+        "invalid context name {name:?}; use --name to choose one that contains only letters, digits, `-`, `_` and `.`"
     );
     Err(UserError::new(ErrorCode::Usage, text))
 }
@@ -95,20 +95,21 @@ fn check_same_login(clusters: &Clusters, new: &ContextFile) -> Result<(), UserEr
     let has_new_token = known.token.is_some() && known.token != new.token;
     let of = |identity: Option<String>| identity.map(|identity| format!(" for {identity}")).unwrap_or_default();
     let what = if !is_same_cluster {
-        "of another cluster, or from before its authority was replaced".to_owned()
+        "for a different cluster, or from before the cluster CA was replaced".to_owned()
     } else if before.is_some() && before != after {
         format!(
-            "with another login{}, and this one is{}",
+            "with a client certificate{}, but the imported context is{}",
             of(before),
-            if after.is_some() { of(after) } else { " without a certificate".to_owned() }
+            if after.is_some() { of(after) } else { " not certificate-based".to_owned() }
         )
     } else if has_new_token {
-        "with another token".to_owned()
+        "with a different token".to_owned()
     } else {
         return Ok(());
     };
     let text = format!(
-        "there is a context {} already, {what}: import this one with --name <another name>, or replace the old one with --replace",
+        "context {} already exists {what}; import this one with --name <another name>, or overwrite the existing \
+         one with --replace",
         new.name
     );
     Err(UserError::new(ErrorCode::Conflict, text).with("context", &new.name))

@@ -18,9 +18,10 @@ use crate::transfer::{Place, Transfer, local};
 /// Arguments of `cp`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
+\
 Examples:
-  jaco cp shop/db:/tmp/dump.sql .     from the first running replica
-  jaco cp logo.png shop-web-1:/www    into one replica")]
+  jaco cp shop/db:/tmp/dump.sql .     copy from the first running replica
+  jaco cp logo.png shop-web-1:/www    copy to a specific replica")]
 pub struct Arguments {
     /// File or directory: PATH, or REPLICA|DEPLOYMENT[/SERVICE]:PATH.
     source: String,
@@ -79,7 +80,12 @@ async fn download(
     invocation: &Invocation<'_>,
 ) -> Result<(), Failure> {
     let Remote { target, path } = from;
-    let nameless = || UserError::new(ErrorCode::Usage, format!("{path} has no name to copy it by"));
+    let nameless = || {
+        UserError::new(
+            ErrorCode::Usage,
+            format!("cannot copy {path}: the path does not end in a file or directory name"),
+        )
+    };
     let name = Path::new(path).file_name().ok_or_else(nameless)?;
     let becomes_child = destination.is_dir() && !path.ends_with(CONTENT);
     let destination = if becomes_child { destination.join(name) } else { destination.to_owned() };

@@ -93,7 +93,7 @@ async fn collect_without_daemon(
     let mut bundle = Bundle::new(&target.name, target.seconds);
     collect_machine(invocation, &mut bundle).await?;
     let node = Node { hostname: "this node".to_owned(), collected: false, error: Some(error.message.clone()) };
-    target.write(bundle, "nobody: the daemon does not answer", vec![node], invocation)
+    target.write(bundle, "none: the daemon is not responding", vec![node], invocation)
 }
 
 /// The file that the bundle is written to.
@@ -112,7 +112,7 @@ impl Target {
         let name = file_name(cluster, seconds);
         let path = arguments.file.clone().unwrap_or_else(|| PathBuf::from(format!("{name}.tar.gz")));
         if path.exists() {
-            let text = format!("--file {}: it exists already", path.display());
+            let text = format!("--file {}: the file already exists", path.display());
             return Err(UserError::new(ErrorCode::Usage, text).with("path", path.display()));
         }
         Ok(Target { path, name, seconds })
@@ -136,13 +136,13 @@ impl Target {
         private_file::write(&self.path, &bytes)?;
         for node in &nodes {
             if let Some(error) = &node.error {
-                invocation.warn(&format!("nothing of {} is in the bundle: {error}", node.hostname));
+                invocation.warn(&format!("the bundle contains no data from {}: {error}", node.hostname));
             }
         }
         invocation.printer().show(&Debug { path: self.path.display().to_string(), bytes: bytes.len(), nodes })?;
         invocation.note(
-            "Note: manifests, environment variables and secrets are left out; hosts, images and domains are in it, so \
-             look through it before you give it away.",
+            "Note: the bundle excludes manifests, environment variables and secrets, but contains hostnames, image \
+             names and domains. Review it before you share it.",
         );
         Ok(())
     }
@@ -164,7 +164,7 @@ fn file_name(cluster: &str, seconds: u64) -> String {
 fn targets(cluster: &ClusterStatusResponse, wanted: &[String]) -> Result<BTreeSet<String>, UserError> {
     let known: BTreeSet<&str> = cluster.nodes.iter().map(|node| node.hostname.as_str()).collect();
     if let Some(unknown) = wanted.iter().find(|name| !known.contains(name.as_str())) {
-        let text = format!("no node is named {unknown}; `jaco node list` shows those there are");
+        let text = format!("node {unknown} not found; run `jaco node list` to list nodes");
         return Err(UserError::new(ErrorCode::NodeNotFound, text).with("hostname", unknown));
     }
     Ok(match (wanted, known.is_empty()) {
@@ -207,7 +207,7 @@ async fn collect_nodes(
     let mut refusal = None;
     while let Some(answers) = asking.join_next().await {
         let Answers { target, diagnosis, status } =
-            answers.map_err(|error| UserError::internal("a node could not be asked", error))?;
+            answers.map_err(|error| UserError::internal("cannot query a node", error))?;
         match diagnosis {
             Ok(diagnosis) => {
                 let host = diagnosis.hostname;
@@ -218,7 +218,7 @@ async fn collect_nodes(
                 nodes.push(Node { hostname: host, collected: true, error: None });
             }
             Err(error) => {
-                let hostname = if target.is_empty() { "the node that answers".to_owned() } else { target };
+                let hostname = if target.is_empty() { "the connected node".to_owned() } else { target };
                 nodes.push(Node { hostname, collected: false, error: Some(error.message.clone()) });
                 let is_about_rights = error.code.exit_code() == ErrorCode::PermissionDenied.exit_code();
                 if is_about_rights {
@@ -260,7 +260,7 @@ async fn collect_cluster(
 async fn events(client: &Client, deadline: Deadline) -> Result<Vec<Event>, UserError> {
     let mut stream = client.audit(AuditQueryRequest::default(), deadline).await?;
     let mut events = Vec::new();
-    let late = || UserError::new(ErrorCode::Unreachable, "the audit log did not arrive in time");
+    let late = || UserError::new(ErrorCode::Unreachable, "timed out waiting for the audit log");
     while let Some(message) = deadline.limit(stream.next()).await.ok_or_else(late)?? {
         events.extend(message.events.into_iter().map(Event::from));
     }
@@ -271,7 +271,7 @@ async fn events(client: &Client, deadline: Deadline) -> Result<Vec<Event>, UserE
 async fn collect_machine(invocation: &Invocation<'_>, bundle: &mut Bundle) -> Result<(), UserError> {
     let config = invocation.daemon_config().unwrap_or_else(|| DEFAULT_PATH.into());
     let paths = Paths { config, data_dir: None, docker_socket: None };
-    let late = || UserError::new(ErrorCode::Unreachable, "this machine could not be looked at in time");
+    let late = || UserError::new(ErrorCode::Unreachable, "the local host checks timed out");
     let report = Deadline::after(PER_STEP).limit(gather(&paths)).await.ok_or_else(late);
     add_result(bundle, "machine/doctor", report.map(|facts| Report::new(evaluate(&facts))))?;
     let mut journal = Command::new("journalctl");

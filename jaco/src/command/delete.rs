@@ -14,8 +14,9 @@ use crate::wait::until_gone;
 /// Arguments of `delete`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
+\
 Examples:
-  jaco delete shop --wait   until the containers are gone")]
+  jaco delete shop --wait   wait until the containers are removed")]
 pub struct Arguments {
     /// The deployment.
     deployment: String,
@@ -30,18 +31,20 @@ pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(
     let request = DeleteRequest { deployment: arguments.deployment.clone(), request_id: None };
     let answer = client.delete(request, invocation.deadline(NORMAL)).await?;
     if !answer.previews.is_empty() && invocation.speaks_text() {
-        invocation.note(&format!("Its previews stay until they expire: {}", one_line(&answer.previews.join(", "))));
+        invocation.note(&format!("Its previews are kept until they expire: {}", one_line(&answer.previews.join(", "))));
     }
     if !answer.kept_volumes.is_empty() && invocation.speaks_text() {
         let volumes = one_line(&answer.kept_volumes.join(", "));
-        invocation.note(&format!("These volumes stay until `jaco volume remove`: {volumes}"));
+        invocation.note(&format!("These volumes are kept until you run `jaco volume remove`: {volumes}"));
     }
     if answer.was_preview && invocation.speaks_text() {
-        invocation.note("It is a preview, so its volumes are deleted too, unless others mount them.");
+        invocation.note("This is a preview, so its volumes are also deleted, unless another deployment mounts them.");
     } else if invocation.is_verbose() {
         // In `docker compose down`, this flag removes the volumes.
-        invocation
-            .note("Note: -v means --verbose here. Named volumes stay: `docker volume rm` on their nodes removes them");
+        invocation.note(
+            "Note: -v means --verbose here. Named volumes are kept; remove them with `docker volume rm` on their \
+             nodes",
+        );
     }
     if arguments.wait {
         let mut progress = Progress::new(invocation);

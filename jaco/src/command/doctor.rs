@@ -40,8 +40,12 @@ pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(
 
 /// Has the local daemon test its mesh connections.
 async fn test_mesh(invocation: &Invocation<'_>) -> Result<CheckMeshResponse, UserError> {
-    let unreachable =
-        |_| UserError::new(jaco_types::ErrorCode::Unreachable, "see `systemctl status jaco`, and run this as root");
+    let unreachable = |_| {
+        UserError::new(
+            jaco_types::ErrorCode::Unreachable,
+            "check `systemctl status jaco`, and run this command as root",
+        )
+    };
     let client = invocation.connect_locally().await.map_err(unreachable)?;
     client.check_mesh(CheckMeshRequest::default(), invocation.deadline(super::NORMAL)).await
 }

@@ -28,13 +28,14 @@ const CALL: Duration = Duration::from_secs(10);
 /// Arguments of `events`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
+\
 Examples:
-  jaco events                the last hour
-  jaco events shop -f        one deployment, from now on as well
-  jaco events --since 1d     since yesterday
+  jaco events                show the last hour
+  jaco events shop -f        follow the events of one deployment
+  jaco events --since 1d     show the last 24 hours
 
-Of each replica the last ten states are kept. `jaco audit` has who changed what,
-for as long as it is kept.")]
+Only the last ten states of each replica are kept. `jaco audit` shows who
+changed what, for as long as the audit log is retained.")]
 pub struct Arguments {
     /// Only show events of this deployment or service [default: all].
     #[arg(value_name = "DEPLOYMENT[/SERVICE]", value_parser = parse_deployment_or_service)]
@@ -127,7 +128,7 @@ impl<'a> Log<'a> {
         let mut events = Vec::new();
         let mut reached = self.reached;
         loop {
-            let late = || UserError::new(ErrorCode::Unreachable, "the audit log did not arrive in time");
+            let late = || UserError::new(ErrorCode::Unreachable, "timed out waiting for the audit log");
             let Some(message) = deadline.limit(stream.next()).await.ok_or_else(late)?? else { break };
             reached = message.reached.or(reached);
             events.extend(message.events);

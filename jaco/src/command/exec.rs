@@ -76,7 +76,7 @@ const TERMINATED: u8 = 143;
 fn parse_variable(text: &str) -> Result<String, String> {
     match text.split_once('=') {
         Some((name, _)) if !name.is_empty() => Ok(text.to_owned()),
-        Some(_) | None => Err(format!("{text:?} is not of the form NAME=VALUE")),
+        Some(_) | None => Err(format!("{text:?} must have the form NAME=VALUE")),
     }
 }
 
@@ -109,10 +109,10 @@ pub(super) async fn start(
 ) -> Result<(), Failure> {
     let has_terminal = options.tty && (!options.interactive || io::stdin().is_terminal());
     if options.tty && !has_terminal {
-        invocation.warn("standard input is no terminal, so the command gets none");
+        invocation.warn("standard input is not a terminal, so no TTY is allocated");
     }
     if !options.interactive && std::fs::metadata("/dev/stdin").is_ok_and(|input| input.is_file() && input.len() > 0) {
-        invocation.warn("standard input is a file, but only -i passes it on");
+        invocation.warn("standard input is a file, but it is forwarded only with -i");
     }
     let is_one_off = matches!(what.action, Some(exec_start::Action::Run(_)));
     let start = ExecStart {
@@ -168,7 +168,7 @@ async fn relay(
     sizes: Option<WeakSender<ExecRequest>>,
     is_one_off: bool,
 ) -> Result<(), Failure> {
-    let listen = |kind| signal(kind).map_err(|error| UserError::internal("signals cannot be received", error));
+    let listen = |kind| signal(kind).map_err(|error| UserError::internal("cannot install a signal handler", error));
     let mut resized = listen(SignalKind::window_change())?;
     let mut hung_up = listen(SignalKind::hangup())?;
     let mut terminated = listen(SignalKind::terminate())?;
@@ -196,7 +196,7 @@ async fn relay(
             // Events for other actions, or from newer daemons.
             Some(None | Some(exec_response::Event::Progress(_))) => {}
             None => {
-                let error = UserError::new(ErrorCode::Unreachable, "the daemon ended the session");
+                let error = UserError::new(ErrorCode::Unreachable, "the daemon closed the session");
                 return Err(with_container(error, &container).into());
             }
         }
@@ -224,6 +224,9 @@ fn with_container(error: UserError, container: &ExecStarted) -> UserError {
     if container.replica_id.is_empty() || error.code == ErrorCode::DockerError {
         return error;
     }
-    let message = format!("{}; the command may go on in {} on {}", error.message, container.replica_id, container.host);
+    let message = format!(
+        "{}; the command may still be running in {} on {}",
+        error.message, container.replica_id, container.host
+    );
     UserError { message, ..error }.with("replica_id", &container.replica_id).with("host", &container.host)
 }

@@ -98,7 +98,7 @@ pub async fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), F
             let list = replica_detail::List::try_from(client.get_replicas(request, deadline).await?)?;
             match list.0.into_iter().next() {
                 Some(replica) => printer.show(&replica),
-                None => Err(UserError::new(ErrorCode::ReplicaNotFound, format!("there is no replica {id:?}")).into()),
+                None => Err(UserError::new(ErrorCode::ReplicaNotFound, format!("replica {id:?} not found")).into()),
             }
         }
         Command::Routes(arguments) => {

@@ -41,7 +41,8 @@ pub async fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), F
     match *command {
         Command::Remove { ref image } => {
             client.image_remove(RemoveImageRequest { image: image.clone() }, invocation.deadline(NORMAL)).await?;
-            let text = crate::text::one_line(&format!("Removed {image}; the next apply asks its registry for it."));
+            let text =
+                crate::text::one_line(&format!("Removed {image}; the next apply resolves it from its registry."));
             invocation.printer().show(&Sentence::new(text, image, &RemovedImage { image: image.clone() }))
         }
         Command::List => {
@@ -52,7 +53,7 @@ pub async fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), F
             let pruned = client.image_prune(PruneImagesRequest { dry_run }, invocation.deadline(PRUNE)).await?;
             invocation.printer().show(&image::pruned(&pruned, dry_run))?;
             let errors = Vec::from_iter(pruned.nodes.iter().filter(|node| !node.error.is_empty()).map(|node| {
-                let text = format!("{} is not fully pruned: {}", node.hostname, node.error);
+                let text = format!("pruning did not complete on {}: {}", node.hostname, node.error);
                 UserError::new(ErrorCode::DockerError, text).with("hostname", &node.hostname)
             }));
             if errors.is_empty() { Ok(()) } else { Err(Failure::Errors(errors)) }

@@ -56,7 +56,7 @@ pub enum Command {
 
 fn parse_job(text: &str) -> Result<ServiceReference, String> {
     parse_service(text)
-        .map_err(|_| format!("{text:?} is not of the form deployment/job; `jaco job list` shows the jobs"))
+        .map_err(|_| format!("{text:?} must have the form deployment/job; run `jaco job list` to list jobs"))
 }
 
 pub async fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), Failure> {
@@ -76,7 +76,7 @@ pub async fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), F
         Command::Logs { job, run, follow } => {
             let run = print_log(&client, Wanted { job, number: *run, index: 0, follow: *follow }, invocation).await?;
             if run.host.is_none() {
-                invocation.note(&format!("Note: run {} has no container, and so no log", run.number));
+                invocation.note(&format!("Note: run {} has no container, so it has no logs", run.number));
             }
             Ok(())
         }
@@ -99,7 +99,7 @@ async fn start(
             &StartedRun { run: started.number },
         ));
     }
-    invocation.note(&format!("Started {name}. It goes on if you stop waiting."));
+    invocation.note(&format!("Started {name}. It keeps running if you stop waiting."));
     let run =
         print_log(client, Wanted { job, number: Some(started.number), index: started.index, follow: true }, invocation)
             .await?;
@@ -125,7 +125,7 @@ fn find_job<'a>(
     found.ok_or_else(|| {
         UserError::new(
             ErrorCode::UnknownService,
-            format!("{deployment} has no job {service}; `jaco job list {deployment}` shows its jobs"),
+            format!("job {service} not found in {deployment}; run `jaco job list {deployment}` to list its jobs"),
         )
     })
 }
@@ -149,7 +149,7 @@ async fn print_log(client: &Client, mut wanted: Wanted<'_>, invocation: &Invocat
     loop {
         let status = deadline.limit(statuses.next(Some(LOG_TICK))).await;
         let status = status.ok_or_else(|| {
-            UserError::new(ErrorCode::WaitTimeout, "the run has not ended yet, and goes on in the cluster")
+            UserError::new(ErrorCode::WaitTimeout, "timed out waiting for the run; it continues in the cluster")
         })??;
         if status.index < wanted.index {
             continue;
@@ -160,7 +160,7 @@ async fn print_log(client: &Client, mut wanted: Wanted<'_>, invocation: &Invocat
                 UserError::new(
                     ErrorCode::ReplicaNotFound,
                     format!(
-                        "no such run is kept; `jaco job list {}/{}` shows those there are",
+                        "run not found; run `jaco job list {}/{}` to list the retained runs",
                         job.deployment, job.name
                     ),
                 )

@@ -20,11 +20,12 @@ use lines::{DEFAULT_SINCE, Lines, millis};
 #[derive(Debug, Args)]
 #[command(args_conflicts_with_subcommands = true, subcommand_negates_reqs = true, disable_help_subcommand = true)]
 #[command(after_help = "\
+\
 Examples:
-  jaco logs shop -f                 all services, and what they print next
-  jaco logs shop/web --tail 100     the last 100 lines of each replica
-  jaco logs shop --grep Error -t    also of containers and nodes that are gone
-  jaco logs shop --source ingress   the requests that have failed
+  jaco logs shop -f                 follow the logs of all services
+  jaco logs shop/web --tail 100     show the last 100 lines of each replica
+  jaco logs shop --grep Error -t    search, also removed containers and nodes
+  jaco logs shop --source ingress   show failed requests
   jaco logs shop --since 2h --until 1h --field level=error")]
 pub struct Arguments {
     #[command(subcommand)]
@@ -110,11 +111,11 @@ fn parse_tail(text: &str) -> Result<u32, &'static str> {
     if text == "all" {
         return Ok(ALL_LINES);
     }
-    text.parse().map_err(|_| "write a number of lines, or `all`")
+    text.parse().map_err(|_| "expected a number of lines, or `all`")
 }
 
 fn parse_revision(text: &str) -> Result<u64, &'static str> {
-    text.parse().ok().filter(|revision| *revision > 0).ok_or("revisions count from 1, and `jaco history` lists them")
+    text.parse().ok().filter(|revision| *revision > 0).ok_or("revisions start at 1; run `jaco history` to list them")
 }
 
 fn parse_field(text: &str) -> Result<LogField, &'static str> {
@@ -142,13 +143,13 @@ impl Arguments {
     fn hint_for_no_match(&self, now_ms: u64) -> &'static str {
         let looks_like_regex = |text: &String| ["|", ".*", "\\", "[0-9]"].iter().any(|sign| text.contains(sign));
         if matches!(self.since, Some(Since::Time(from_ms)) if from_ms > now_ms) {
-            "; --since is in the future, and a time without a zone is UTC"
+            "; --since is in the future (a time without a time zone is UTC)"
         } else if !self.regex && self.grep.as_ref().is_some_and(looks_like_regex) {
-            "; a regular expression needs --regex"
+            "; use --regex to search for a regular expression"
         } else if !self.field.is_empty() && !self.source.iter().any(|source| matches!(source, Source::Ingress)) {
-            "; the requests that have failed need --source ingress"
+            "; use --source ingress to search failed requests"
         } else if self.revision.is_some() {
-            "; `jaco history` lists the revisions"
+            "; run `jaco history` to list revisions"
         } else {
             ""
         }
@@ -170,7 +171,7 @@ impl Arguments {
         if begins_ms.zip(self.until).is_some_and(|(begins_ms, until_ms)| until_ms <= begins_ms) {
             return Err(UserError::new(
                 ErrorCode::Usage,
-                "--until must be later than --since, as in --since 2h --until 1h",
+                "--until must be later than --since, for example --since 2h --until 1h",
             ));
         }
         let search = LogSearch {
@@ -217,7 +218,7 @@ pub(super) async fn of_sandbox(
         return lines.follow_after(read, &client, invocation, deadline).await;
     }
     if read.is_ok() && lines.has_said_nothing() {
-        invocation.note("Note: the log is empty; it has only what the `command` of the template prints");
+        invocation.note("Note: the log is empty; it contains only the output of the template's `command`");
     }
     read
 }
@@ -226,7 +227,7 @@ pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(
     let target = match (&arguments.command, &arguments.target) {
         (Some(Command::Purge(purge)), _) => return purge::run(purge, invocation).await,
         (None, Some(target)) => target,
-        (None, None) => return Err(UserError::new(ErrorCode::Usage, "name a deployment").into()),
+        (None, None) => return Err(UserError::new(ErrorCode::Usage, "specify a deployment").into()),
     };
     let mut lines = Lines::new(arguments.request(target)?, console::colors_enabled());
     (lines.is_search, lines.shows_time) = (arguments.is_search(), arguments.timestamps);
@@ -256,10 +257,11 @@ pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(
     }
     read?;
     if lines.has_printed_nothing() && arguments.is_search() {
-        invocation.note(&format!("Note: no stored line matches{}", arguments.hint_for_no_match(crate::text::now_ms())));
+        invocation
+            .note(&format!("Note: no stored log lines match{}", arguments.hint_for_no_match(crate::text::now_ms())));
     } else if lines.has_said_nothing() && arguments.tail.is_none() {
         let since = duration(lines.request.since_ms.map_or(DEFAULT_SINCE, Duration::from_millis));
-        invocation.note(&format!("Note: nothing was printed in the last {since}; --tail 100 looks back further"));
+        invocation.note(&format!("Note: no log output in the last {since}; use --tail 100 to see older lines"));
     }
     Ok(())
 }
@@ -267,7 +269,7 @@ pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(
 /// Adds a hint that only a search finds deleted deployments and services, whose logs may still be stored.
 fn with_hint_for_removed(mut error: UserError, arguments: &Arguments) -> UserError {
     if matches!(error.code, ErrorCode::UnknownService | ErrorCode::DeploymentNotFound) && !arguments.is_search() {
-        error.message += "; `--source containers,builds` also finds a deployment or service that is gone";
+        error.message += "; add `--source containers,builds` to search the logs of a deleted deployment or service";
     }
     error
 }
@@ -289,11 +291,11 @@ fn of_replica(request: &LogsRequest, replicas: &[Replica]) -> Result<LogsRequest
     commands.sort();
     commands.dedup();
     let way_out = match commands.as_slice() {
-        [] if name == "purge" => "a purge needs one, as in `jaco logs purge shop`".to_owned(),
-        [] => "`jaco get deployments` lists the deployments".to_owned(),
-        commands => format!("for the service: {}", commands.join(", ")),
+        [] if name == "purge" => "to purge logs, specify a deployment, as in `jaco logs purge shop`".to_owned(),
+        [] => "run `jaco get deployments` to list deployments".to_owned(),
+        commands => format!("for the service with that name, run {}", commands.join(", ")),
     };
-    let text = format!("no deployment and no replica is named {name}; {way_out}");
+    let text = format!("no deployment or replica named {name} found; {way_out}");
     Err(UserError::new(ErrorCode::DeploymentNotFound, text).with("deployment", name))
 }
 

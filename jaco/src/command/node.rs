@@ -154,7 +154,10 @@ pub async fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), F
                 .await?
                 .cordon(CordonRequest { hostname: hostname.clone(), request_id: None }, invocation.deadline(SHORT))
                 .await?;
-            let text = format!("Node {hostname} gets no new replicas until `jaco node uncordon {hostname}`");
+            let text = format!(
+                "Node {hostname} is cordoned: no new replicas are scheduled on it until `jaco node uncordon \
+                 {hostname}`"
+            );
             let facts = Cordoned { hostname: hostname.clone(), schedulable: false };
             invocation.printer().show(&Sentence::new(text, hostname, &facts))
         }
@@ -188,7 +191,7 @@ pub async fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), F
 async fn accept_data(hostname: &str, invocation: &Invocation<'_>) -> Result<(), Failure> {
     let request = NodeAcceptDataRequest { hostname: hostname.to_owned(), request_id: None };
     let hostname = invocation.connect().await?.node_accept_data(request, invocation.deadline(SHORT)).await?.hostname;
-    let text = format!("Replicas on node {hostname} start on the data that it has now");
+    let text = format!("Replicas on node {hostname} will start with its current data");
     invocation.printer().show(&Sentence::new(text, &hostname, &NamedNode { hostname: hostname.clone() }))
 }
 
@@ -197,6 +200,6 @@ async fn reset(invocation: &Invocation<'_>) -> Result<(), Failure> {
     let hostname = invocation.connect_locally().await?.node_reset(NodeResetRequest {}, deadline).await?.hostname;
     daemon_ready::until_uninitialized(invocation, deadline).await?;
     let text =
-        format!("{hostname} belongs to no cluster now; give it a host name of its own, and run `jaco node join`");
+        format!("{hostname} no longer belongs to a cluster; give it a unique hostname, then run `jaco node join`");
     invocation.printer().show(&Sentence::new(text, &hostname, &NamedNode { hostname: hostname.clone() }))
 }

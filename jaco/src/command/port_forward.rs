@@ -35,7 +35,10 @@ pub struct Arguments {
 
 fn parse_ports(text: &str) -> Result<(u16, u16), String> {
     let (here, there) = text.split_once(':').unwrap_or((text, text));
-    here.parse().ok().zip(there.parse().ok()).ok_or_else(|| "write 5432, or 15432:5432".to_owned())
+    here.parse()
+        .ok()
+        .zip(there.parse().ok())
+        .ok_or_else(|| "expected a port such as 5432, or local and container ports such as 15432:5432".to_owned())
 }
 
 pub async fn run(
@@ -50,13 +53,16 @@ pub async fn run(
     let taken = |error| {
         UserError::new(
             ErrorCode::PortConflict,
-            format!("port {here} of this machine cannot be opened: {error}; choose another, as in 0:{there}"),
+            format!(
+                "cannot listen on local port {here}: {error}; choose another port, or use 0:{there} to pick a free \
+                 one"
+            ),
         )
     };
     let listener = TcpListener::bind((*address, *here)).await.map_err(taken)?;
     let address = listener.local_addr().map_err(taken)?;
     invocation.printer().show(&Sentence::new(
-        format!("Forwarding {address} to {target}:{there}; Ctrl-C ends it."),
+        format!("Forwarding {address} to {target}:{there}; press Ctrl-C to stop."),
         address,
         &Forwarding { address: address.to_string() },
     ))?;

@@ -23,9 +23,9 @@ pub async fn run(Arguments { image }: &Arguments, invocation: &Invocation<'_>) -
     let (repository, tag) = repository_and_tag(image);
     let start = PushStart { image: image.clone(), ..Default::default() };
     let sent = push(&client, &format!("{repository}:{tag}"), start, invocation).await.map_err(|error| {
-        UserError { message: format!("{image:.80} was not pushed: {}", error.message), ..error }.with("image", image)
+        UserError { message: format!("cannot push {image:.80}: {}", error.message), ..error }.with("image", image)
     })?;
-    let text = format!("{sent}\nPushed {} as {:.19}; the next apply takes it.", one_line(image), sent.pushed.digest);
+    let text = format!("{sent}\nPushed {} as {:.19}; the next apply will use it.", one_line(image), sent.pushed.digest);
     let facts = Push {
         image: image.clone(),
         digest: sent.pushed.digest,

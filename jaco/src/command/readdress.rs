@@ -30,21 +30,21 @@ pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(
     let answer = client.readdress(ReaddressRequest { addresses: arguments.addresses.clone() }, deadline).await?;
     let found: BTreeMap<String, String> = answer.found.into_iter().collect();
     if found.is_empty() {
-        let text = "no other node of this cluster answers at these addresses; see that jacod runs there, and that \
+        let text = "no other cluster node responds at these addresses; check that jacod is running there, and that \
                     cluster_addr in its jacod.yaml is not the old address";
         return Err(UserError::new(ErrorCode::Unreachable, text).into());
     }
     if !answer.missing.is_empty() {
-        invocation.warn(&format!("not at these addresses: {}", answer.missing.join(", ")));
+        invocation.warn(&format!("nodes not found at these addresses: {}", answer.missing.join(", ")));
     }
     deadline.limit(until_recorded(&client, &found, invocation)).await.ok_or_else(|| {
         let text =
-            "the nodes that were found have not recorded their addresses; a majority of the voters must be among them";
+            "the nodes that were found could not record their new addresses; they must include a quorum of the voters";
         UserError::new(ErrorCode::Unreachable, text)
     })?;
     let places = Vec::from_iter(found.iter().map(|(hostname, address)| format!("{hostname} at {address}")));
     let names = Vec::from_iter(found.keys().cloned()).join("\n");
-    let text = format!("The cluster has found {}", places.join(", "));
+    let text = format!("The cluster reconnected to {}", places.join(", "));
     invocation.printer().show(&Sentence::new(text, &names, &Readdressed { found, missing: answer.missing }))
 }
 

@@ -19,8 +19,9 @@ pub struct Arguments {
 }
 
 /// Printed before a recovery that the operator has confirmed with `--yes`.
-const WARNING: &str = "this node becomes the only member of the cluster: what only the other nodes have is lost, and \
-     they are refused until each has joined anew; make sure that none of them still runs";
+const WARNING: &str = "this node will become the only cluster member: data that exists only on the other nodes is \
+                       lost, and those nodes are rejected until they rejoin; make sure that none of them is still \
+                       running";
 
 pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(), Failure> {
     crate::linux::require("cluster recover")?;

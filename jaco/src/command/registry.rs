@@ -46,7 +46,7 @@ pub async fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), F
             if !password_stdin && !std::io::stdin().is_terminal() {
                 return Err(UserError::new(
                     ErrorCode::Usage,
-                    "there is no terminal to ask for the password; pass --password-stdin",
+                    "cannot prompt for the password without a terminal; use --password-stdin",
                 )
                 .into());
             }

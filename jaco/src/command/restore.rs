@@ -65,7 +65,7 @@ pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(
     let restored: Restored = ask(words).await?;
     let unit = if arguments.no_systemd_enable { systemd::Enabled::not_wanted() } else { systemd::enable().await };
     if found.path != *input {
-        invocation.note(&format!("The newest backup there is {}.", found.path.display()));
+        invocation.note(&format!("Used the newest backup in the directory: {}.", found.path.display()));
     }
     invocation.note(&unit.text);
     invocation.printer().show(&restored)
@@ -106,7 +106,7 @@ async fn ask_with_input<T: DeserializeOwned>(mut words: Vec<OsString>, input: Op
     let program = crate::programs::daemon();
     let mut command = tokio::process::Command::new(&program);
     command.args(&words).stdin(if input.is_some() { Stdio::piped() } else { Stdio::null() }).stdout(Stdio::piped());
-    let cannot_start = |error| UserError::internal(format!("{} cannot be started", program.display()), error);
+    let cannot_start = |error| UserError::internal(format!("cannot start {}", program.display()), error);
     let mut child = command.spawn().map_err(cannot_start)?;
     if let Some((mut stdin, input)) = child.stdin.take().zip(input) {
         // If `jacod` does not read its input, it has failed and reports the reason itself.
@@ -114,7 +114,7 @@ async fn ask_with_input<T: DeserializeOwned>(mut words: Vec<OsString>, input: Op
     }
     let output = child.wait_with_output().await.map_err(cannot_start)?;
     read(&output.stdout).unwrap_or_else(|| {
-        Err(UserError::internal(format!("{} ended without a result", program.display()), output.status))
+        Err(UserError::internal(format!("{} exited without a result", program.display()), output.status))
     })
 }
 

@@ -13,9 +13,10 @@ use crate::wait::Target;
 /// Arguments of `rollback`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
+\
 Examples:
-  jaco rollback shop --dry-run   what would change
-  jaco rollback shop --to 3      a revision that `jaco history shop` shows")]
+  jaco rollback shop --dry-run   show what would change
+  jaco rollback shop --to 3      use a revision from `jaco history shop`")]
 pub struct Arguments {
     /// The deployment.
     deployment: String,
@@ -41,7 +42,7 @@ pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(
     let wait_deadline = invocation.deadline(WAIT);
     let answer = client.rollback(request, invocation.deadline(NORMAL)).await?;
     if arguments.dry_run {
-        invocation.note(&format!("A rollback would go to revision {}:", answer.revision));
+        invocation.note(&format!("Would roll back to revision {}:", answer.revision));
         let view = DryRun::of_rollback(answer)?;
         invocation.printer().show(&view)?;
         print_remarks(invocation, &view.remarks);
@@ -51,8 +52,8 @@ pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(
         let revision = answer.revision;
         let name = one_line(&answer.deployment);
         invocation.note(&format!(
-            "Revision {revision} is the same as the one that was active.\n\
-             `jaco history {name}` shows earlier ones for `--to`."
+            "Revision {revision} is identical to the previously active revision.\nRun `jaco history {name}` to find \
+             an earlier revision for `--to`."
         ));
     }
     if !arguments.wait {

@@ -29,7 +29,7 @@ pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(
     let answer = client.rotate_ca(request, invocation.deadline(DEADLINE)).await?;
     let invalidated = Invalidated::from(&answer);
     if !arguments.yes {
-        let text = format!("{}. Say --yes to replace the authority", invalidated.text());
+        let text = format!("{}. Pass --yes to replace the CA", invalidated.text());
         return Err(UserError::new(ErrorCode::Usage, text).into());
     }
     invocation.printer().show(&RotatedCa::new(answer, invalidated))

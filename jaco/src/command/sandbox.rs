@@ -115,7 +115,7 @@ pub struct Create {
 }
 
 fn parse_note(text: &str) -> Result<(String, String), &'static str> {
-    text.split_once('=').map(|(key, value)| (key.to_owned(), value.to_owned())).ok_or("write it as KEY=VALUE")
+    text.split_once('=').map(|(key, value)| (key.to_owned(), value.to_owned())).ok_or("expected KEY=VALUE")
 }
 
 fn millis(time: Duration) -> u64 {
@@ -129,7 +129,7 @@ impl Create {
             None => std::env::var(text).map(|value| (text.clone(), value)).map_err(|_| {
                 UserError::new(
                     ErrorCode::Usage,
-                    format!("-e {text}: this shell has no such variable; write NAME=VALUE"),
+                    format!("-e {text}: this environment variable is not set; use NAME=VALUE"),
                 )
             }),
         };

@@ -56,10 +56,10 @@ pub async fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), F
             let more = if restarted.is_empty() {
                 String::new()
             } else {
-                format!(" Replacing its containers in {}.", restarted.join(", "))
+                format!(" Replacing the containers that use it in {}.", restarted.join(", "))
             };
             let facts = SecretStored { secret: name.clone(), restarted };
-            invocation.printer().show(&Sentence::new(format!("Stored the secret {name}.{more}"), name, &facts))
+            invocation.printer().show(&Sentence::new(format!("Stored secret {name}.{more}"), name, &facts))
         }
         Command::List => invocation.printer().show(&credentials::secrets(
             client.secret_list(ListRequest {}, invocation.deadline(NORMAL)).await?.secrets,
@@ -69,7 +69,7 @@ pub async fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), F
                 .secret_remove(RemoveRequest { name: name.clone(), request_id: None }, invocation.deadline(NORMAL))
                 .await?;
             let facts = SecretRemoved { secret: name.clone() };
-            invocation.printer().show(&Sentence::new(format!("Removed the secret {name}."), name, &facts))
+            invocation.printer().show(&Sentence::new(format!("Removed secret {name}."), name, &facts))
         }
     }
 }

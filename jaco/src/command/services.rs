@@ -16,8 +16,8 @@ use crate::wait::Target;
 
 /// Arguments of `scale`.
 #[derive(Debug, Args)]
-#[command(after_help = "Examples:\n  jaco scale shop/web=3\n  jaco scale shop web=3 worker=0\n\n\
-    The next apply sets the numbers of jaco.yaml again.")]
+#[command(after_help = "Examples:\n  jaco scale shop/web=3\n  jaco scale shop web=3 worker=0\n\nThe next apply \
+                        restores the replica counts from the project files.")]
 pub struct ScaleArguments {
     /// <deployment>/<service>=<number>, or <deployment> <service>=<number>.
     #[arg(required = true, value_name = "SERVICE=NUMBER")]
@@ -127,7 +127,7 @@ fn numbers(words: &[String], default: Option<u32>) -> Result<(String, BTreeMap<S
                 service
             }
             Some((owner, _)) => {
-                return Err(usage(format!("{owner} is another deployment: scale one deployment at a time")));
+                return Err(usage(format!("{owner} is a different deployment; scale one deployment at a time")));
             }
             None if deployment.is_none() && count.is_none() => {
                 deployment = Some(name);
@@ -137,30 +137,27 @@ fn numbers(words: &[String], default: Option<u32>) -> Result<(String, BTreeMap<S
         };
         services.push((service, count));
     }
-    let example = |service: &str| format!("for instance `jaco scale {}/{service}=3`", deployment.unwrap_or("shop"));
+    let example = |service: &str| format!("for example `jaco scale {}/{service}=3`", deployment.unwrap_or("shop"));
     let Some(deployment) = deployment.filter(|name| !name.is_empty()) else {
         return Err(usage(format!(
-            "the deployment is missing: {}",
+            "specify the deployment, {}",
             example(services.first().map_or("web", |(service, _)| *service))
         )));
     };
     if services.is_empty() {
-        return Err(usage(format!(
-            "say which service of {deployment} is to have how many replicas: {}",
-            example("web")
-        )));
+        return Err(usage(format!("specify a service of {deployment} and its replica count, {}", example("web"))));
     }
     let numbered = services.into_iter().map(|(service, count)| {
         let count = count.or(default);
         let count =
-            count.ok_or_else(|| usage(format!("say how many replicas {service} is to have: {}", example(service))))?;
+            count.ok_or_else(|| usage(format!("specify the replica count for {service}, {}", example(service))))?;
         Ok((service.to_owned(), count))
     });
     Ok((deployment.to_owned(), numbered.collect::<Result<_, UserError>>()?))
 }
 
 fn number(word: &str, text: &str) -> Result<u32, UserError> {
-    text.parse().map_err(|_| usage(format!("{word}: {text:?} is no number of replicas")))
+    text.parse().map_err(|_| usage(format!("{word}: {text:?} is not a valid replica count")))
 }
 
 fn usage(message: String) -> UserError {

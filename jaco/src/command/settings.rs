@@ -16,19 +16,20 @@ use crate::secret::read_whole;
 use crate::terminal::Screen;
 
 const KEYS: &str = "\
-Keys (an empty text means the default):
-  acme_enabled=true|false        whether certificates are ordered at all
-  acme_email=ADDRESS             the contact of the ACME account
-  acme_ca=URL                    the CA's directory [default: Let's Encrypt]
-  acme_ca_root=FILE              the root of a private CA, PEM
-  acme_profile=NAME              a profile of the CA, such as shortlived
-  acme_skip_staging=true|false   whether new domains go straight to production
-  acme_eab_key_id=ID             external account binding
-  acme_eab_hmac_key=FILE         its key; - is standard input
-  dashboard_domain=NAME          where the ingress serves the dashboard
-  dashboard_tls=MODE             its certificate: auto, internal or off
-  dashboard_api=true|false       whether the HTTP API answers there too
-  node_down_after=DURATION       silence after which a node is down, 5s to 10m";
+\
+Keys (an empty value restores the default):
+  acme_enabled=true|false        order certificates automatically
+  acme_email=ADDRESS             contact address of the ACME account
+  acme_ca=URL                    ACME directory URL [default: Let's Encrypt]
+  acme_ca_root=FILE              root certificate of a private CA (PEM)
+  acme_profile=NAME              certificate profile, such as shortlived
+  acme_skip_staging=true|false   skip the staging CA for new domains
+  acme_eab_key_id=ID             external account binding (EAB) key ID
+  acme_eab_hmac_key=FILE         EAB HMAC key; - is standard input
+  dashboard_domain=NAME          domain that serves the dashboard
+  dashboard_tls=MODE             dashboard certificate: auto, internal or off
+  dashboard_api=true|false       also serve the HTTP API on that domain
+  node_down_after=DURATION       node heartbeat timeout, 5s to 10m";
 
 /// Arguments of `cluster set`.
 #[derive(Debug, Args)]
@@ -73,12 +74,13 @@ pub async fn set(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(
 /// Parses one `KEY=VALUE` argument. Errors do not echo it, because it may be a secret passed instead of a file path.
 fn read(text: &str) -> Result<(String, String), UserError> {
     let usage = |text| UserError::new(ErrorCode::Usage, text);
-    let (key, value) = text.split_once('=').ok_or_else(|| usage("write each setting as KEY=VALUE"))?;
+    let (key, value) = text.split_once('=').ok_or_else(|| usage("each setting must have the form KEY=VALUE"))?;
     let value = match key {
         _ if value.is_empty() => String::new(),
         "acme_ca_root" => read_whole(Path::new(value))?,
-        "acme_eab_hmac_key" => read_whole(Path::new(value))
-            .map_err(|_| usage("acme_eab_hmac_key takes a readable file with the key, or - for standard input"))?,
+        "acme_eab_hmac_key" => read_whole(Path::new(value)).map_err(|_| {
+            usage("acme_eab_hmac_key must be a readable file that contains the key, or - for standard input")
+        })?,
         _ => value.to_owned(),
     };
     Ok((key.to_owned(), value.trim().to_owned()))

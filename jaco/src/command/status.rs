@@ -17,10 +17,11 @@ use crate::view::status::Status;
 /// Arguments of `status`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
+\
 Examples:
-  jaco status             everything
-  jaco status shop -w     one deployment, and every change of it
-  jaco status shop/web    one service")]
+  jaco status             show everything
+  jaco status shop -w     watch one deployment
+  jaco status shop/web    show one service")]
 pub struct Arguments {
     /// Only show this deployment or service [default: all].
     #[arg(value_name = "DEPLOYMENT[/SERVICE]", value_parser = parse_deployment_or_service)]

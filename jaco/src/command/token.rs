@@ -114,7 +114,7 @@ impl<'a> Pending<'a> {
     fn prepare(directory: &'a Path) -> Result<Self, UserError> {
         let key = directory.join("client.key");
         if key.exists() {
-            let text = format!("{} exists already: name another directory, or move it away", key.display());
+            let text = format!("{} already exists; move it or choose another directory", key.display());
             return Err(UserError::new(ErrorCode::Usage, text).with("path", key.display()));
         }
         private_file::make_directory(directory)?;
@@ -170,7 +170,7 @@ async fn issue(arguments: &IssueArguments, invocation: &Invocation<'_>) -> Resul
                 pending.undo();
             }
             if limit.is_limited() && error.details.get("field").is_some_and(|field| field == "role") {
-                let text = "the daemon does not know --deployment, so no token was issued: upgrade every node first";
+                let text = "the daemon does not support --deployment, so no token was issued; upgrade all nodes first";
                 return Err(UserError::new(ErrorCode::VersionIncompatible, text).into());
             }
             return Err(error.into());
@@ -190,7 +190,7 @@ async fn issue(arguments: &IssueArguments, invocation: &Invocation<'_>) -> Resul
     };
     invocation.printer().show(&view)?;
     if limit.is_limited() {
-        invocation.note(&format!("{} has the role {}, for {limit} and no other deployment", view.identity, view.role));
+        invocation.note(&format!("{} has the {} role, restricted to {limit}", view.identity, view.role));
     } else {
         invocation.note(&format!("{} {}", view.identity, rights(arguments.role)));
     }
@@ -210,9 +210,9 @@ fn signed(cluster: ClusterStatusResponse, answer: &IssueTokenResponse) -> Signed
 /// Describes a role's permissions to the user who just assigned it.
 fn rights(role: Rank) -> &'static str {
     match role {
-        Rank::Sandbox => "has the role sandbox: may use its own sandboxes, and nothing else",
-        Rank::Viewer => "has the role viewer: may look at everything but secrets, and change nothing",
-        Rank::Deployer => "has the role deployer: may change deployments, and neither nodes nor operators",
-        Rank::Admin => "has the role admin: may do everything (--role deployer or --role viewer gives less)",
+        Rank::Sandbox => "has the sandbox role: it can use its own sandboxes and nothing else",
+        Rank::Viewer => "has the viewer role: it can read everything except secrets, but cannot make changes",
+        Rank::Deployer => "has the deployer role: it can change deployments, but not nodes or operators",
+        Rank::Admin => "has the admin role: it has full access (use --role deployer or --role viewer to restrict it)",
     }
 }

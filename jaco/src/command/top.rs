@@ -33,12 +33,13 @@ const KEPT_MS: u64 = (31 * 24 * 60 + 1) * 60_000;
 /// Arguments of `top`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
+\
 Examples:
-  jaco top                    every node and every replica, the busiest first
-  jaco top shop -w            one deployment, again and again
-  jaco top --nodes            nodes alone
-  jaco top --since 24h        charts of nodes, services, volumes and routes
-  jaco top shop --since 7d    those of one deployment, with network and disk")]
+  jaco top                    show all nodes and replicas, busiest first
+  jaco top shop -w            watch one deployment
+  jaco top --nodes            show only nodes
+  jaco top --since 24h        chart nodes, services, volumes and routes
+  jaco top shop --since 7d    chart one deployment, with network and disk")]
 pub struct Arguments {
     /// Only show replicas of this deployment or service [default: all].
     #[arg(value_name = "DEPLOYMENT[/SERVICE]", value_parser = parse_deployment_or_service)]
@@ -76,8 +77,10 @@ pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(
     if !arguments.watch {
         let usage = reader.read(invocation.deadline(NORMAL)).await?;
         if usage.replicas.is_empty() && !arguments.nodes {
-            invocation
-                .note("No replica has figures: none runs, or their nodes have no cgroup controllers for containers.");
+            invocation.note(
+                "No replica metrics are available: no replicas are running, or their nodes lack cgroup controllers \
+                 for containers.",
+            );
         }
         return invocation.printer().show(&usage);
     }
@@ -111,12 +114,12 @@ async fn draw_history(since_ms: u64, arguments: &Arguments, invocation: &Invocat
     };
     let history = invocation.connect().await?.usage_history(request, invocation.deadline(NORMAL)).await?;
     for (hostname, reason) in &history.missing {
-        invocation.warn(&format!("what {hostname} has measured is missing: {reason}"));
+        invocation.warn(&format!("usage history from {hostname} is missing: {reason}"));
     }
     if history.curves.is_empty() {
-        invocation.note("Nothing was measured in this period. Each node takes a sample every 10 s.");
+        invocation.note("No usage data for this period. Each node takes a sample every 10 s.");
     } else if crate::text::now_ms().saturating_sub(since_ms) > KEPT_MS {
-        invocation.note("Note: the history has 31 days, so the charts begin later than --since.");
+        invocation.note("Note: usage history is retained for 31 days, so the charts start later than --since.");
     }
     invocation.printer().show(&UsageHistory::new(history, target.is_none() && !arguments.nodes))
 }

@@ -26,10 +26,11 @@ use relay::Relay;
 /// Arguments of `ui`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
+\
 Examples:
-  jaco ui                 opens it in your browser
-  jaco ui --port 7080     on a server, after ssh -L 7080:localhost:7080
-  jaco ui --link          logs a browser in at the dashboard's domain")]
+  jaco ui                 open the dashboard in your browser
+  jaco ui --port 7080     run on a server, after ssh -L 7080:localhost:7080
+  jaco ui --link          print a login link for the dashboard domain")]
 pub struct Arguments {
     /// Local port to listen on [default: a free port].
     #[arg(long, default_value_t = 0, hide_default_value = true)]
@@ -57,8 +58,7 @@ pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(
     client.own_token(GetOwnTokenRequest {}, invocation.deadline(SHORT)).await?;
     client.ask_dashboard(http::Request::new(Body::empty())).await?;
     let (listeners, port) = listen(arguments.port).await.map_err(|error| {
-        let text =
-            format!("port {} of this machine cannot be opened: {error}; choose another with --port", arguments.port);
+        let text = format!("cannot listen on local port {}: {error}; choose another port with --port", arguments.port);
         UserError::new(ErrorCode::PortConflict, text)
     })?;
     let relay = Relay::new(client);
@@ -69,14 +69,14 @@ pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(
         let shown = invocation.printer().item(&Sentence::new(url.clone(), &url, &DashboardLink { url: url.clone() }));
         shown.map(|()| url)
     };
-    let first = show_link("This link opens the dashboard, once. Ctrl-C ends the login.")?;
+    let first = show_link("This one-time link opens the dashboard. Press Ctrl-C to end the session.")?;
     let _opened = if arguments.no_browser { None } else { browser::open(&first, invocation.environment()) };
     let mut serving = pin!(relay.serve(&listeners));
     let mut logins = relay.links();
     loop {
         tokio::select! {
-            error = &mut serving => return Err(UserError::internal("the port takes no connections", error).into()),
-            _ = logins.changed() => drop(show_link("A browser has logged in. For another one:")?),
+            error = &mut serving => return Err(UserError::internal("cannot accept connections on the local port", error).into()),
+            _ = logins.changed() => drop(show_link("A browser logged in. To log in another one, use this link:")?),
         }
     }
 }

@@ -79,7 +79,7 @@ pub fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(), Fai
         let mut earlier = read(&files, invocation.environment());
         if earlier.errors.is_empty() {
             let warning = |error: &UserError| {
-                Remark::plain("warning", format!("a new deployment would be refused: {}", error.message))
+                Remark::plain("warning", format!("a new deployment would be rejected: {}", error.message))
             };
             earlier.remarks.extend(manifest.errors.iter().map(warning));
             manifest = earlier;

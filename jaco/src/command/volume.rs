@@ -107,7 +107,7 @@ fn find_for<'a>(
     let is_used = !volume.services.is_empty();
     if !is_used && matches!(command, VolumeCommand::Backup | VolumeCommand::Restore { .. }) {
         invocation.warn(&format!(
-            "no service uses {} of {}; `jaco volume list` shows the volumes in use",
+            "no service uses {} on {}; run `jaco volume list` to see the volumes in use",
             name(volume),
             volume.host
         ));
@@ -115,8 +115,11 @@ fn find_for<'a>(
     let may_mean_unlisted_copy = choice.node.is_none() && !listed.unanswered.is_empty();
     let must_be_sure = is_removal || !is_used;
     if may_mean_unlisted_copy && must_be_sure {
-        let text =
-            format!("a node that does not answer may have it too; pass `--node {}` if that copy is meant", volume.host);
+        let text = format!(
+            "an unresponsive node may also have a copy of this volume; pass `--node {}` to confirm which copy you \
+             mean",
+            volume.host
+        );
         return Err(UserError::new(ErrorCode::Usage, text));
     }
     Ok(volume)
@@ -134,7 +137,7 @@ pub async fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), F
     let client = invocation.connect().await?;
     let listed = client.volume_list(ListRequest {}, invocation.deadline(NORMAL)).await?;
     for (host, reason) in &listed.unanswered {
-        invocation.warn(&format!("the volumes of {host} are missing: {reason}"));
+        invocation.warn(&format!("cannot list the volumes on {host}: {reason}"));
     }
     match command {
         Command::List => invocation.printer().show(&volume::list(&listed)),
@@ -173,9 +176,9 @@ async fn use_copy(
         instead_of: instead_of.unwrap_or_default().to_owned(),
     };
     let old_host = client.volume_choose(request, invocation.deadline(NORMAL)).await?.instead_of;
-    let replaced = if old_host.is_empty() { String::new() } else { format!(", in place of that of {old_host}") };
+    let replaced = if old_host.is_empty() { String::new() } else { format!(", replacing the copy on {old_host}") };
     let name = name(&copy);
-    done(format!("The copy of {name} on {} is the valid one now{replaced}.", copy.host), &name, &copy.host, invocation)
+    done(format!("The copy of {name} on {} is now the valid one{replaced}.", copy.host), &name, &copy.host, invocation)
 }
 
 async fn open(
@@ -212,18 +215,24 @@ async fn start_empty(
     };
     let old_host = client.volume_choose(request, invocation.deadline(NORMAL)).await?.instead_of;
     let next = if listed.paths.contains(copy) {
-        "on another node, with whatever that has at the path"
+        "on another node, with whatever that node has at the path"
     } else if copy.has_unknown_path {
-        "on the volumes that `jaco volume list` shows for them, or else on empty ones"
+        "with the volumes that `jaco volume list` shows for them, or else with empty ones"
     } else {
-        "on an empty volume, on a node without an older copy"
+        "with an empty volume, on a node that has no outdated copy"
     };
     let is_used_elsewhere =
         |other: &Volume| other.host != old_host && other.engine_name == copy.engine_name && !other.services.is_empty();
     let has_other_users = listed.volumes.iter().chain(&listed.paths).any(is_used_elsewhere);
-    let shares = if has_other_users { "\nOn a node where another replica has it, they share that copy." } else { "" };
+    let shares =
+        if has_other_users { "\nOn a node where another replica uses the volume, they share that copy." } else { "" };
     let name = name(copy);
-    done(format!("Gave up {name} of {old_host}. Its replicas start {next}.{shares}"), &name, &old_host, invocation)
+    done(
+        format!("Abandoned {name} on {old_host}. Its replicas will start {next}.{shares}"),
+        &name,
+        &old_host,
+        invocation,
+    )
 }
 
 async fn move_to(
@@ -238,10 +247,9 @@ async fn move_to(
     Transfer::of_volume(client, volume, command, invocation).await?.next().await?;
     let name = name(volume);
     let text = format!(
-        "Moved {name} to {to}, with all other volumes of its services.\n\
-         They start there now; a service that had completed runs again.\n\
-         `jaco volume list` shows the older copies. Remove each, for example:\n  \
-         jaco volume remove {name} --node {}",
+        "Moved {name} to {to}, along with all other volumes of its services.\nThe services are starting there; a \
+         service that had completed runs again.\n`jaco volume list` shows the outdated copies. Remove each one, for \
+         example:\n  jaco volume remove {name} --node {}",
         volume.host
     );
     done(text, &name, to, invocation)

@@ -31,7 +31,7 @@ impl<'a> PendingContext<'a> {
     pub fn prepare(path: &'a Path) -> Result<Self, UserError> {
         let directory = path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
         if path.exists() || !directory.is_dir() {
-            let reason = if path.exists() { "it exists already" } else { "its directory does not exist" };
+            let reason = if path.exists() { "the file already exists" } else { "its directory does not exist" };
             let text = format!("--context-file {}: {reason}", path.display());
             return Err(UserError::new(ErrorCode::Usage, text).with("path", path.display()));
         }

@@ -121,7 +121,7 @@ fn configured(file: File, state: FileState) -> Result<Configured, String> {
         .into_iter()
         .map(|(listener, address)| match address.rsplit_once(':').and_then(|(_, port)| port.parse().ok()) {
             Some(port) => Ok((listener, port)),
-            None => Err(format!("{}: {address:?} is not host:port", listener.key())),
+            None => Err(format!("{}: {address:?} must have the form host:port", listener.key())),
         })
         .collect::<Result<Vec<_>, _>>()?;
     let pool = file.ipam_pool.parse().ok();

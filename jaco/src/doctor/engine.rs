@@ -33,14 +33,14 @@ pub fn ask(socket: &Path) -> (Engine, Vec<Taken>) {
     };
     let field = |name: &str| version.get(name).and_then(Value::as_str).map(str::to_owned);
     let Some(api) = field("ApiVersion") else {
-        return (Engine::NoAnswer(socket.to_owned(), "it names no ApiVersion".to_owned()), Vec::new());
+        return (Engine::NoAnswer(socket.to_owned(), "the response has no ApiVersion".to_owned()), Vec::new());
     };
     let info = get(socket, &format!("/v{api}/info")).unwrap_or_default();
     if let Some(kind) = unsuitable(&version, &info) {
         return (kind, Vec::new());
     }
     let live_restore = live_restore(&info);
-    let version = field("Version").unwrap_or_else(|| "of unknown version".to_owned());
+    let version = field("Version").unwrap_or_else(|| "(unknown version)".to_owned());
     let networks = get(socket, &format!("/v{api}/networks")).map(|networks| foreign(&networks)).unwrap_or_default();
     (Engine::Answers { version, api, live_restore }, networks)
 }
@@ -76,10 +76,10 @@ fn get(socket: &Path, path: &str) -> Result<Value, Failure> {
 
 fn parse_answer(answer: &[u8]) -> Result<Value, String> {
     let text = String::from_utf8_lossy(answer);
-    let (head, body) = text.split_once("\r\n\r\n").ok_or("it does not speak HTTP")?;
+    let (head, body) = text.split_once("\r\n\r\n").ok_or("the response is not HTTP")?;
     let status = head.split_whitespace().nth(1).unwrap_or_default();
     if status != "200" {
-        return Err(format!("it answers with status {status:?}"));
+        return Err(format!("unexpected HTTP status {status:?}"));
     }
     serde_json::from_str(body).map_err(|error| error.to_string())
 }

@@ -52,55 +52,61 @@ fn config(config: &Config) -> Check {
     let path = config.path.display();
     match &config.file {
         FileState::Present => ok(name, path.to_string()),
-        FileState::Absent => ok(name, format!("there is no {path}: the defaults are in force")),
+        FileState::Absent => ok(name, format!("{path} does not exist; using the defaults")),
         FileState::Refused(reason) => {
-            bad(name, Severity::Missing, format!("jacod does not start with {path}"), reason.as_str())
+            bad(name, Severity::Missing, format!("jacod cannot start with {path}"), reason.as_str())
         }
     }
 }
 
 fn engine(engine: &Engine) -> Check {
     let name = "engine";
-    let start = "install the Docker engine (docker.io on Debian, moby-engine on Fedora, or docker-ce), then: systemctl start docker";
+    let start = "install Docker Engine (docker.io on Debian, moby-engine on Fedora, or docker-ce), then run: \
+                 systemctl start docker";
     match engine {
         Engine::NoSocket(path) => {
-            bad(name, Severity::Missing, format!("there is no engine socket at {}", path.display()), start)
+            bad(name, Severity::Missing, format!("no Docker socket at {}", path.display()), start)
         }
         Engine::Denied(path) => bad(
             name,
             Severity::Missing,
-            format!("no permission to open {}", path.display()),
-            "run doctor as root or as a member of group docker",
+            format!("permission denied for {}", path.display()),
+            "run doctor as root or as a member of the docker group",
         ),
         Engine::NoAnswer(path, reason) => bad(
             name,
             Severity::Missing,
-            format!("{} does not answer: {reason}", path.display()),
-            "look at: systemctl status docker; if that says active, it hangs: systemctl restart docker, which also restarts all containers unless live-restore is on",
+            format!("{} is not responding: {reason}", path.display()),
+            "check `systemctl status docker`; if it is active, Docker is hanging: run `systemctl restart docker`, \
+             which also restarts all containers unless live-restore is enabled",
         ),
         Engine::Podman => bad(
             name,
             Severity::Missing,
-            "`docker` is Podman's imitation here, which JACO does not work with",
-            "install docker-ce or moby-engine in the place of the package podman-docker; Podman and its containers can stay",
+            "`docker` is Podman's compatibility wrapper, which JACO does not support",
+            "replace the podman-docker package with docker-ce or moby-engine; Podman and its containers can stay",
         ),
         Engine::Snap => bad(
             name,
             Severity::Missing,
-            "Docker is the snap, which cannot mount JACO's files into containers",
-            "`snap disable docker` stops it and its containers, and keeps their volumes in /var/snap/docker; then install docker.io",
+            "Docker is installed as a snap, which cannot mount JACO's files into containers",
+            "run `snap disable docker`, which stops Docker and its containers but keeps their volumes in \
+             /var/snap/docker; then install docker.io",
         ),
         Engine::Answers { version, api, live_restore: _ } => match api_version(api) {
-            Some(found) if found >= OLDEST_API => ok(name, format!("engine {version}, API {api}")),
+            Some(found) if found >= OLDEST_API => ok(name, format!("Docker {version}, API {api}")),
             Some(_) => bad(
                 name,
                 Severity::Missing,
-                format!("engine {version} speaks API {api}; {}.{} is needed", OLDEST_API.0, OLDEST_API.1),
-                "upgrade the engine to 20.10 or newer",
+                format!("Docker {version} supports API {api}, but {}.{} is required", OLDEST_API.0, OLDEST_API.1),
+                "upgrade Docker to 20.10 or later",
             ),
-            None => {
-                bad(name, Severity::Missing, format!("API version {api:?} makes no sense"), "is this a Docker engine?")
-            }
+            None => bad(
+                name,
+                Severity::Missing,
+                format!("invalid API version {api:?}"),
+                "check that the socket belongs to a Docker daemon",
+            ),
         },
     }
 }
@@ -109,13 +115,14 @@ fn engine(engine: &Engine) -> Check {
 fn live_restore_check(found: LiveRestore) -> Option<Check> {
     let name = "live-restore";
     match found {
-        LiveRestore::On => Some(ok(name, "containers go on while the engine restarts")),
-        LiveRestore::Swarm => Some(ok(name, "off, as Docker's Swarm mode does not work with it")),
+        LiveRestore::On => Some(ok(name, "containers keep running when Docker restarts")),
+        LiveRestore::Swarm => Some(ok(name, "disabled, because it is incompatible with Docker Swarm mode")),
         LiveRestore::Off => Some(bad(
             name,
             Severity::Warning,
-            "containers stop whenever the engine restarts, such as for an upgrade",
-            "add the key \"live-restore\": true to the JSON in /etc/docker/daemon.json, and keep its other keys; then: systemctl reload docker",
+            "containers stop whenever Docker restarts, such as for an upgrade",
+            "add \"live-restore\": true to /etc/docker/daemon.json, keeping the existing keys; then run: systemctl \
+             reload docker",
         )),
         LiveRestore::Unknown => None,
     }
@@ -129,12 +136,12 @@ fn api_version(text: &str) -> Option<(u32, u32)> {
 fn apparmor(apparmor: AppArmor) -> Check {
     let name = "apparmor";
     match (apparmor.in_kernel, apparmor.has_parser) {
-        (false, _) => ok(name, "not in the kernel"),
-        (true, true) => ok(name, "in the kernel, apparmor_parser is there"),
+        (false, _) => ok(name, "not enabled in the kernel"),
+        (true, true) => ok(name, "enabled, and apparmor_parser is installed"),
         (true, false) => bad(
             name,
             Severity::Missing,
-            "the kernel enforces AppArmor and apparmor_parser is missing: the engine starts no container",
+            "AppArmor is enabled but apparmor_parser is missing, so Docker cannot start containers",
             "apt-get install apparmor",
         ),
     }
@@ -146,16 +153,19 @@ fn cgroup(cgroup: Cgroup, missing_controllers: &[&str]) -> Check {
         Cgroup::V1 | Cgroup::V2 | Cgroup::Hybrid if !missing_controllers.is_empty() => bad(
             name,
             Severity::Warning,
-            format!("no controller for {}: the engine cannot enforce such limits", missing_controllers.join(" and ")),
-            "enable it on the kernel's command line, on a Raspberry Pi with cgroup_enable=memory, and reboot",
+            format!(
+                "no cgroup controller for {}, so Docker cannot enforce those limits",
+                missing_controllers.join(" and ")
+            ),
+            "enable it on the kernel command line (on a Raspberry Pi: cgroup_enable=memory), then reboot",
         ),
         Cgroup::V2 => ok(name, "version 2"),
         Cgroup::V1 => ok(name, "version 1"),
-        Cgroup::Hybrid => ok(name, "version 1 with version 2 beside it"),
+        Cgroup::Hybrid => ok(name, "hybrid (version 1 and version 2)"),
         Cgroup::Absent => bad(
             name,
             Severity::Missing,
-            "no control groups are mounted: limits cannot be kept",
+            "no cgroups are mounted, so resource limits cannot be enforced",
             "mount them: mount -t cgroup2 none /sys/fs/cgroup",
         ),
     }
@@ -169,22 +179,22 @@ fn port(port: &Port, config: &Config) -> Check {
     };
     let key = port.listener.key();
     let purpose = port.listener.purpose();
-    let fix = format!("stop what holds it, or set {key} in {} ({purpose})", config.path.display());
+    let fix = format!("stop the process that uses the port, or set {key} in {} ({purpose})", config.path.display());
     match &port.holder {
         Holder::Nobody => ok(&name, "free"),
         // systemd also holds the daemon's sockets, so that connections are not refused while the daemon restarts.
-        Holder::Processes(names) if names.iter().any(|name| name == "jacod") => ok(&name, "held by jacod"),
+        Holder::Processes(names) if names.iter().any(|name| name == "jacod") => ok(&name, "in use by jacod"),
         Holder::Processes(names) if names.iter().all(|name| name == "systemd") => bad(
             &name,
             result,
-            "held by systemd for one of its socket units",
-            format!("see whose it is (systemctl list-sockets); then {fix}"),
+            "in use by a systemd socket unit",
+            format!("find the unit with `systemctl list-sockets`; then {fix}"),
         ),
-        Holder::Processes(names) => bad(&name, result, format!("held by {}", names.join(" and ")), fix),
+        Holder::Processes(names) => bad(&name, result, format!("in use by {}", names.join(" and ")), fix),
         Holder::Somebody => bad(
             &name,
             Severity::Warning,
-            "held by a process that only root can see",
+            "in use by a process that only root can see",
             "run doctor as root to see whether it is jacod",
         ),
     }
@@ -208,10 +218,12 @@ fn sync(sync: &Result<Sync, String>) -> Check {
                 name,
                 Severity::Warning,
                 details,
-                "put data_dir on a disk of its own or on an SSD: every change waits for one sync",
+                "put data_dir on a dedicated disk or an SSD, because every change waits for an fsync",
             )
         }
-        Err(reason) => bad(name, Severity::Warning, format!("could not be measured: {reason}"), "run doctor as root"),
+        Err(reason) => {
+            bad(name, Severity::Warning, format!("cannot measure the latency: {reason}"), "run doctor as root")
+        }
     }
 }
 
@@ -219,12 +231,12 @@ fn clock(clock: Clock) -> Check {
     let name = "clock";
     let fix = "apt-get install chrony, or: timedatectl set-ntp true";
     match (clock.before_build, clock.synchronized) {
-        (true, _) => bad(name, Severity::Warning, "before this program was built: certainly wrong", fix),
-        (false, Some(true)) => ok(name, "kept by a time service"),
+        (true, _) => bad(name, Severity::Warning, "the time is wrong: it is earlier than the build time of jaco", fix),
+        (false, Some(true)) => ok(name, "synchronized"),
         (false, Some(false)) => {
-            bad(name, Severity::Warning, "not kept by a time service; nodes must agree within 2 s", fix)
+            bad(name, Severity::Warning, "not synchronized; node clocks must be within 2 s of each other", fix)
         }
-        (false, None) => bad(name, Severity::Warning, "nobody can tell whether a time service keeps it", fix),
+        (false, None) => bad(name, Severity::Warning, "cannot determine whether the clock is synchronized", fix),
     }
 }
 
@@ -238,7 +250,8 @@ fn space(space: &Result<Space, String>) -> Check {
                 size_text(space.total),
                 space.directory.display()
             );
-            let fix = "make room, for example with `jaco image prune`; Docker's own prune commands can take the data of stopped containers";
+            let fix = "free up disk space, for example with `jaco image prune`; Docker's own prune commands can \
+                       delete the data of stopped containers";
             if space.available < LEAST_SPACE {
                 return bad(name, Severity::Missing, details, fix);
             }
@@ -247,19 +260,21 @@ fn space(space: &Result<Space, String>) -> Check {
             }
             ok(name, details)
         }
-        Err(reason) => bad(name, Severity::Warning, format!("could not be read: {reason}"), "look at: df /var/lib"),
+        Err(reason) => {
+            bad(name, Severity::Warning, format!("cannot determine the free space: {reason}"), "check `df /var/lib`")
+        }
     }
 }
 
 fn tun(present: bool) -> Check {
     let name = "tun";
     if present {
-        return ok(name, "/dev/net/tun is there");
+        return ok(name, "/dev/net/tun exists");
     }
     bad(
         name,
         Severity::Warning,
-        "/dev/net/tun is missing: the mesh between nodes needs it where the kernel has no WireGuard",
+        "/dev/net/tun is missing; the mesh requires it if the kernel has no WireGuard support",
         "modprobe tun",
     )
 }
@@ -272,20 +287,20 @@ fn builds(can_build: bool) -> Check {
     bad(
         name,
         Severity::Warning,
-        "no `docker` with buildx: only other nodes can run `build:`",
-        "install docker-buildx, or docker-buildx-plugin with Docker's own packages",
+        "`docker` with buildx not found, so only other nodes can run `build:`",
+        "install docker-buildx (docker-buildx-plugin if you use Docker's own packages)",
     )
 }
 
 fn nft(present: bool) -> Check {
     let name = "nft";
     if present {
-        return ok(name, "nft is there");
+        return ok(name, "nft is installed");
     }
     bad(
         name,
         Severity::Warning,
-        "nft is missing: the rules that keep networks apart cannot be looked at",
+        "nft is missing, so you cannot inspect the network isolation rules",
         "apt-get install nftables",
     )
 }

@@ -4,7 +4,7 @@
 use super::facts::Installation;
 use super::report::{Check, Severity};
 
-const INSTALL: &str = "install JACO's package, or run `make install` in a clone of its repository";
+const INSTALL: &str = "install the JACO package, or run `make install` in a clone of the repository";
 
 /// Returns the checks for the daemon binary and its systemd service.
 pub fn checks(installation: &Installation) -> [Check; 2] {
@@ -17,33 +17,33 @@ fn check(name: &str, result: Severity, details: &str, fix: Option<&str>) -> Chec
 
 fn daemon(installation: &Installation) -> Check {
     if installation.has_daemon {
-        return check("jacod", Severity::Ok, "jacod is there", None);
+        return check("jacod", Severity::Ok, "jacod is installed", None);
     }
     // Only a warning, because a host may be checked before the daemon is installed.
-    check("jacod", Severity::Warning, "jacod is neither beside jaco nor in PATH", Some(INSTALL))
+    check("jacod", Severity::Warning, "jacod not found next to jaco or in PATH", Some(INSTALL))
 }
 
 fn service(installation: &Installation) -> Check {
     let name = "service";
     if !installation.has_systemd {
-        let fix = "run jacod as root, and have your service manager start it at boot and after a crash";
-        return check(name, Severity::Warning, "systemd does not run here", Some(fix));
+        let fix = "run jacod as root, and configure your service manager to start it at boot and after a crash";
+        return check(name, Severity::Warning, "this host does not run systemd", Some(fix));
     }
     let mut lacking = installation.missing_units.clone();
     if !installation.has_user {
-        lacking.push("the user jaco");
+        lacking.push("the jaco user");
     }
     if lacking.is_empty() && installation.is_member && !installation.is_enabled {
-        let details = "this node of a cluster does not start at boot";
+        let details = "this host is a cluster node, but jacod does not start at boot";
         return check(name, Severity::Warning, details, Some("systemctl enable jaco"));
     }
     if lacking.is_empty() {
-        return check(name, Severity::Ok, "the units and the user jaco are there", None);
+        return check(name, Severity::Ok, "the systemd units and the jaco user exist", None);
     }
     let fix = format!(
-        "this machine lacks {}; {INSTALL}. Until then, run jacod as root: it does not start at boot or after a crash, \
-         and `jaco cluster upgrade` cannot replace it",
+        "this host lacks {}; {INSTALL}. Until then, run jacod as root; it will not start at boot or after a crash, \
+         and `jaco cluster upgrade` cannot upgrade it",
         lacking.join(", ")
     );
-    check(name, Severity::Warning, "JACO is not installed as a service of systemd", Some(&fix))
+    check(name, Severity::Warning, "JACO is not installed as a systemd service", Some(&fix))
 }

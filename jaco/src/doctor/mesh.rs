@@ -18,10 +18,10 @@ pub fn mesh_checks(answer: Result<CheckMeshResponse, UserError>, has_device: boo
         Err(error) if !has_device || error.code == ErrorCode::ClusterUninitialized => return Vec::new(),
         Err(error) => {
             let fix = format!(
-                "{}. Without WireGuard in the kernel, no traffic reaches other nodes while jacod is stopped",
+                "{}. Without kernel WireGuard, no traffic reaches other nodes while jacod is stopped",
                 error.message
             );
-            return vec![check("mesh", Severity::Warning, "not tested: jacod does not answer", Some(fix))];
+            return vec![check("mesh", Severity::Warning, "not tested: jacod is not responding", Some(fix))];
         }
     };
     // An unconfirmed node has not started to set up its network, so the other checks would be misleading.
@@ -30,14 +30,15 @@ pub fn mesh_checks(answer: Result<CheckMeshResponse, UserError>, has_device: boo
     }
     let device = match answer.device() {
         Device::Unspecified => None,
-        Device::Kernel => Some(check("mesh", Severity::Ok, "WireGuard in the kernel", None)),
+        Device::Kernel => Some(check("mesh", Severity::Ok, "kernel WireGuard", None)),
         Device::Userspace => {
-            let fix = "traffic between nodes pauses while jacod is stopped. Where `modprobe wireguard` works, switch with `ip link delete jaco0`";
-            Some(check("mesh", Severity::Warning, "WireGuard in jacod, not in the kernel", Some(fix.to_owned())))
+            let fix = "traffic between nodes stops while jacod is stopped. If `modprobe wireguard` works, switch to \
+                       kernel WireGuard with `ip link delete jaco0`";
+            Some(check("mesh", Severity::Warning, "userspace WireGuard in jacod", Some(fix.to_owned())))
         }
     };
     let isolation = (!answer.problems.contains_key("isolation"))
-        .then(|| check("isolation", Severity::Ok, "table inet jaco is in force", None));
+        .then(|| check("isolation", Severity::Ok, "table inet jaco is active", None));
     let problems = answer.problems.iter().map(|(name, reason)| {
         let severity = if name == "host_firewall" { Severity::Warning } else { Severity::Missing };
         check(name, severity, "see below", Some(reason.clone()))
@@ -56,12 +57,15 @@ fn path(path: &MeshPath) -> Check {
             check(&name, Severity::Ok, format!("encrypted, {millis:.1} ms, MTU {mtu}{speed}"), None)
         }
         None if path.endpoint.is_empty() => {
-            let fix = "the mesh begins when every node runs a version that has it: see `jaco node list`";
+            let fix = "the mesh starts when all nodes run a version that supports it; see `jaco node list`";
             check(&name, Severity::Warning, "not in the mesh yet", Some(fix.to_owned()))
         }
         None => {
-            let fix = format!("see that jacod runs on {host}, and that firewalls let UDP through to {}", path.endpoint);
-            check(&name, Severity::Missing, "no answer", Some(fix))
+            let fix = format!(
+                "check that jacod is running on {host}, and that firewalls allow UDP traffic to {}",
+                path.endpoint
+            );
+            check(&name, Severity::Missing, "no response", Some(fix))
         }
     }
 }

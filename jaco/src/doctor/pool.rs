@@ -11,8 +11,8 @@ const MAX_NAMES: usize = 5;
 pub fn check(addresses: &Addresses, config: &Config) -> Check {
     let name = "ipam_pool".to_owned();
     let Some(pool) = addresses.pool else {
-        let details = "not looked at: the configuration names no network".to_owned();
-        let fix = Some("see the check of the configuration".to_owned());
+        let details = "not checked: the configured value is not a valid network".to_owned();
+        let fix = Some("see the config check".to_owned());
         return Check { name, result: Severity::Warning, details, fix };
     };
     let overlapping: Vec<String> =
@@ -26,13 +26,14 @@ pub fn check(addresses: &Addresses, config: &Config) -> Check {
         listed += &format!(" and {more} more");
     }
     let another = match free_pool(&addresses.taken) {
-        Some(free) => format!("write `ipam_pool: {free}` into {}", config.path.display()),
-        None => format!("set ipam_pool in {} to a network that nothing else uses", config.path.display()),
+        Some(free) => format!("set `ipam_pool: {free}` in {}", config.path.display()),
+        None => format!("set ipam_pool in {} to an unused network", config.path.display()),
     };
     let fix = format!(
-        "before jaco cluster init: {another}. In a cluster the pool stays as it is: remove what overlaps (docker network rm)"
+        "before `jaco cluster init`, {another}. In an existing cluster the pool cannot change, so remove the \
+         overlapping networks (docker network rm)"
     );
-    Check { name, result: Severity::Warning, details: format!("{pool} is also used by {listed}"), fix: Some(fix) }
+    Check { name, result: Severity::Warning, details: format!("{pool} overlaps {listed}"), fix: Some(fix) }
 }
 
 /// Skips the routes of Docker and JACO networks. Docker networks are already listed by name, and JACO's belong in the
@@ -47,7 +48,7 @@ fn foreign(taken: &[Taken]) -> impl Iterator<Item = &Taken> {
 fn describe(taken: &Taken) -> String {
     match &taken.by {
         User::Docker(name) => format!("Docker network {name} ({})", taken.network),
-        User::Route(interface) => format!("the route to {} by {interface}", taken.network),
+        User::Route(interface) => format!("the route to {} via {interface}", taken.network),
     }
 }
 

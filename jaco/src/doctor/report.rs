@@ -64,7 +64,7 @@ impl Printable for Report {
             .filter_map(|check| check.fix.as_ref().map(|fix| format!("  {}: {fix}\n", check.name)))
             .collect();
         if !fixes.is_empty() {
-            text += "\nWhat to do:\n";
+            text += "\nSuggested fixes:\n";
             text += &fixes.concat();
         }
         text

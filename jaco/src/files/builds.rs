@@ -89,8 +89,8 @@ impl Builds {
     pub fn warn_of_unbuilt_bases(&self, invocation: &Invocation<'_>) {
         for (service, base) in self.bases_not_built() {
             invocation.warn(&one_line(&format!(
-                "{service} is built on the image of {base}, which is not rebuilt, so a change to its files does \
-                 not reach {service}. Pass `--build`, or give {base} `pull_policy: build`"
+                "{service} is based on the image of {base}, which is not rebuilt, so changes to the files of {base} \
+                 do not affect {service}; pass `--build`, or set `pull_policy: build` for {base}"
             )));
         }
     }
@@ -107,7 +107,7 @@ impl Builds {
         for (service, _) in
             self.contexts.iter().filter(|(service, files)| files.context.is_none() && !is_needed(service))
         {
-            invocation.note(&format!("{service} keeps its image; `--build` fetches its URL again"));
+            invocation.note(&format!("{service} keeps its current image; pass `--build` to fetch its URL again"));
         }
         // Keyed by fingerprint.
         let mut finished = BTreeMap::new();
@@ -155,8 +155,8 @@ impl Builds {
         for (name, base) in &files.bases {
             if self.contexts.contains_key(base.as_str()) && !needed.bases.contains_key(name) {
                 invocation.warn(&one_line(&format!(
-                    "{service} is built from the registry's {name}, and not from the image that is built for {base}. \
-                     Upgrade every node, and apply again"
+                    "{service} is built from {name} in the registry, not from the image built for {base}; upgrade \
+                     all nodes and apply again"
                 )));
             }
         }
@@ -170,7 +170,8 @@ impl Builds {
         invocation: &Invocation<'_>,
     ) -> Result<Finished, UserError> {
         let service = needed.services.first().map_or("", String::as_str);
-        let unknown = || UserError::internal("the daemon asks for a build that the files do not have", service);
+        let unknown =
+            || UserError::internal("the daemon requested a build that the project files do not define", service);
         let project = self.texts.project().ok_or_else(unknown)?;
         let build =
             project.spec.services.get(service).and_then(|service| service.build.as_ref()).ok_or_else(unknown)?;
@@ -178,7 +179,7 @@ impl Builds {
         let deployment = project.spec.name.to_string();
         let secrets = build_secrets(project, build, &self.choices)?;
         if self.place == BuildPlace::Local {
-            invocation.note(&format!("Building {all} on this machine"));
+            invocation.note(&format!("Building {all} locally"));
             let architecture = needed.architecture.clone();
             let is_quiet = invocation.is_quiet();
             let tag = |fingerprint| Some(finished.get(fingerprint)?.local.as_ref()?.tag.clone());
@@ -187,9 +188,8 @@ impl Builds {
             let (mut build, files, mut pull) = ((**build).clone(), files.clone(), request.pull);
             // With `--pull`, Docker would try to pull those local tags from a registry too.
             if !bases.is_empty() && (pull || build.pull) {
-                invocation.warn(&format!(
-                    "{all} uses an image that was built here, so its other base images are not pulled again"
-                ));
+                invocation
+                    .warn(&format!("{all} uses a locally built image, so its other base images are not pulled again"));
                 (pull, build.pull) = (false, false);
             }
             let local = LocalBuild { build, files, bases, secrets, architecture, pull, is_quiet };
@@ -197,8 +197,10 @@ impl Builds {
             let start = PushStart { deployment, fingerprint: needed.fingerprint.clone(), ..Default::default() };
             let sent = push(client, &built.tag, start, invocation).await?;
             invocation.note(&sent.to_string());
-            let ticket =
-                sent.pushed.ticket.ok_or_else(|| UserError::internal("the daemon has given no ticket", service))?;
+            let ticket = sent
+                .pushed
+                .ticket
+                .ok_or_else(|| UserError::internal("the daemon returned no build ticket", service))?;
             return Ok(Finished { ticket, local: Some(built) });
         }
         let base = |fingerprint: &String| BuildBase {
@@ -234,16 +236,23 @@ async fn follow(
             event = events.next() => event?,
             Some(error) = failed.recv() => return Err(error),
         };
-        let ended = || UserError::new(ErrorCode::Unreachable, "the node has ended the build without a result");
+        let ended = || UserError::new(ErrorCode::Unreachable, "the node ended the build without a result");
         let (input, context) = (input.clone(), current.clone());
         match event.ok_or_else(ended)?.event {
-            Some(Event::Waiting(host)) => invocation.note(&one_line(&format!("Waiting for another build on {host}"))),
+            Some(Event::Waiting(host)) => {
+                invocation.note(&one_line(&format!("Waiting for another build to finish on {host}")))
+            }
             Some(Event::Ready(host)) => {
                 invocation.note(&one_line(&format!("Building {all} on {host}")));
                 drop(in_thread(move || context.map(|context| send_listing(&context, &input))));
             }
             Some(Event::AdditionalContext(name)) => {
-                let unknown = || UserError::internal("the daemon asks for a context that the files do not have", &name);
+                let unknown = || {
+                    UserError::internal(
+                        "the daemon requested a build context that the project files do not define",
+                        &name,
+                    )
+                };
                 let context = current.insert(all_files.additional.get(&name).ok_or_else(unknown)?.clone()).clone();
                 drop(in_thread(move || send_listing(&context, &input)));
             }
@@ -283,7 +292,7 @@ fn send_files(context: &Context, files: &[ContextEntry], input: &mpsc::Sender<Bu
         while file.limit() > 0 {
             let room = (PIECE_BYTES - piece.len()) as u64;
             if file.by_ref().take(room).read_to_end(&mut piece).map_err(unreadable)? == 0 {
-                return Err(unreadable(io::Error::other("it changed while it was read")));
+                return Err(unreadable(io::Error::other("the file changed while it was being read")));
             }
             if piece.len() == PIECE_BYTES && !send(input, Message::Data(std::mem::take(&mut piece))) {
                 return Ok(());
@@ -305,6 +314,6 @@ fn failure(error: UserError, all: &str, invocation: &Invocation<'_>) -> UserErro
         output.lines().for_each(|line| write_stderr_verbatim(&only_colours(line)));
     }
     let place = error.details.get("host").map(|host| format!(" on {host}")).unwrap_or_default();
-    let message = format!("{all} cannot be built{place}, so nothing was applied: {}", error.message);
+    let message = format!("cannot build {all}{place}, so nothing was applied: {}", error.message);
     UserError { message, ..error }.with("services", all)
 }

@@ -98,8 +98,8 @@ impl Candidates {
         let new = name(Some(&self.first));
         let earlier = name(self.earlier.as_ref());
         let text = format!(
-            "this project may exist as {earlier}, which this token may not see. \
-             If it does not, `--reading compose` makes the new deployment {new}"
+            "this project may already be deployed as {earlier}, which this token cannot access; if it is not, pass \
+             `--reading compose` to create the new deployment {new}"
         );
         UserError::new(ErrorCode::PermissionDenied, text).with("deployment", earlier)
     }
@@ -135,15 +135,13 @@ impl Candidates {
 fn kept_warning(compose: &Manifest, earlier: &Manifest) -> String {
     match &compose.name {
         Some(new) if compose.name != earlier.name => format!(
-            "docker compose would call this project {new}. The deployment keeps its name and its data; \
-             `--reading compose` would make a second one, and `--reading earlier` ends this warning"
+            "Docker Compose would name this project {new}, but the deployment keeps its name and data. `--reading \
+             compose` would create a second deployment; pass `--reading earlier` to silence this warning"
         ),
-        Some(_) | None => {
-            "docker compose reads these files in another way, and this deployment keeps the earlier one. \
-                 `--reading compose --dry-run` shows what would change, and one apply with `--reading compose` \
-                 switches for good"
-                .to_owned()
-        }
+        Some(_) | None => "Docker Compose parses these files differently, but this deployment keeps the earlier \
+                           parsing mode. Use `--reading compose --dry-run` to see what would change, and apply once \
+                           with `--reading compose` to switch permanently"
+            .to_owned(),
     }
 }
 

@@ -71,10 +71,7 @@ impl LocalBuild {
             return Err(invalid(error));
         }
         if !status.success() {
-            return Err(UserError::new(
-                ErrorCode::BuildFailed,
-                format!("this machine's Docker has ended with {status}"),
-            ));
+            return Err(UserError::new(ErrorCode::BuildFailed, format!("the local docker build failed with {status}")));
         }
         Ok(built)
     }
@@ -138,7 +135,7 @@ fn write_archive(context: &Context, output: impl Write) -> io::Result<()> {
                     context.open(entry).map_err(jaco_file_copy::at_path(Path::new(&entry.path)))?.take(*bytes);
                 archive.append_data(&mut header, &entry.path, &mut file)?;
                 if file.limit() > 0 {
-                    return Err(io::Error::other(format!("{}: it changed while it was read", entry.path)));
+                    return Err(io::Error::other(format!("{}: the file changed while it was being read", entry.path)));
                 }
             }
         }

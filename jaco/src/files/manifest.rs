@@ -160,13 +160,14 @@ fn check_project(
     let remarks = manifest.remarks.iter_mut().map(|remark| (&mut remark.message, &remark.details));
     for (message, details) in errors.chain(remarks) {
         if let Some(name) = details.get("variable").filter(|name| environment(name).is_some()) {
-            message.push_str(&format!("; this shell has it, and -e {name} takes it from there"));
+            message.push_str(&format!("; it is set in this shell, so pass -e {name} to use that value"));
         }
     }
     manifest.remarks.extend(shell_warning);
     if let Err(error) = &branch {
-        let text =
-            format!("the preview can read every file in this folder, as git cannot list those of the branch: {error}");
+        let text = format!(
+            "the preview can read every file in this directory, because git cannot list the tracked files: {error}"
+        );
         manifest.remarks.push(Remark::plain("warning", text));
     }
     let mut spec = checked.resolution.spec;

@@ -42,7 +42,7 @@ pub fn survey(texts: &Texts, flags: PathChoices, local_mounts: fn() -> LocalMoun
 
 /// Returns the error for a read-only directory that does not exist.
 pub fn missing(path: &str, consequence: &str) -> UserError {
-    UserError::new(ErrorCode::ProjectFileInvalid, format!("{path}: it does not exist{consequence}")).with("path", path)
+    UserError::new(ErrorCode::ProjectFileInvalid, format!("{path} does not exist{consequence}")).with("path", path)
 }
 
 /// The `consequence` text for a new mount.
@@ -64,16 +64,16 @@ pub fn to_wire(found: Found) -> project_path::Found {
 /// Returns a path and a description of how it will be mounted.
 pub fn described(planned: &Planned) -> (String, String) {
     let becomes = match &planned.becomes {
-        Becomes::Sealed(key) => format!("sealed as {key}"),
+        Becomes::Sealed(key) => format!("encrypted as {key}"),
         Becomes::Files => "project files".to_owned(),
         Becomes::File => "project file".to_owned(),
-        Becomes::FileOfEachReplica => "project file, a copy for each replica".to_owned(),
+        Becomes::FileOfEachReplica => "project file, one copy per replica".to_owned(),
         Becomes::Volume => "volume".to_owned(),
         Becomes::SeededVolume if planned.bytes == 0 => return (planned.path.clone(), "volume".to_owned()),
         Becomes::SeededVolume => "seeded volume".to_owned(),
         Becomes::CopiedVolume(bytes) => format!("volume, copied once, {}", size_text(*bytes)),
-        Becomes::EmptiedVolume => "volume, without this machine's data".to_owned(),
-        Becomes::NotSent(why) => format!("not sent, as {why}"),
+        Becomes::EmptiedVolume => "volume, without the local data".to_owned(),
+        Becomes::NotSent(why) => format!("not uploaded, because {why}"),
     };
     let text = match planned.files {
         0 => becomes,

@@ -55,7 +55,8 @@ pub fn find(selection: &Selection, environment: Environment<'_>) -> Result<Proje
             }
         };
         if let Some(first) = earlier {
-            let text = format!("{} and {} are two deployments: apply one after the other", quote(&first), quote(path));
+            let text =
+                format!("{} and {} are separate deployments; apply them one at a time", quote(&first), quote(path));
             return Err(wrong(&text, path));
         }
     }
@@ -68,7 +69,7 @@ pub fn find(selection: &Selection, environment: Environment<'_>) -> Result<Proje
         && !has_project("", &request)
         && let Some(above) = project_above()
     {
-        warning = Some(format!("this folder has no compose file, so the project in {} is used", quote(&above)));
+        warning = Some(format!("no compose file in this directory; using the project in {}", quote(&above)));
         directory = above;
     }
     let jaco = match jaco {
@@ -93,7 +94,7 @@ pub fn find(selection: &Selection, environment: Environment<'_>) -> Result<Proje
         }
         let text = bytes.and_then(|bytes| String::from_utf8(bytes).ok());
         let renamed = text.and_then(|text| super::second_name::renamed(&text, name));
-        let refusal = || wrong(&format!("-p needs a line such as `deployment: shop` in {}", quote(&path)), &path);
+        let refusal = || wrong(&format!("-p requires a line such as `deployment: shop` in {}", quote(&path)), &path);
         files = Source::with_file(&path, renamed.ok_or_else(refusal)?);
     }
     let mut project = Project { request, files, notes, warning };
@@ -160,13 +161,13 @@ fn find_jaco_yaml(directory: &str, compose_named: bool, notes: &mut Vec<String>)
         JACO_NAMES.iter().map(|name| join(directory, name)).filter(|path| Path::new(path).is_file()).collect();
     let Some(path) = found.first() else { return Ok(None) };
     if kind_of(path)? != Kind::Jaco {
-        let text = format!("{} is a compose file by its content: rename it to compose.yml", quote(path));
+        let text = format!("{} looks like a compose file; rename it to compose.yml", quote(path));
         return Err(wrong(&text, path));
     }
     if let Some(ignored) = found.get(1) {
-        notes.push(format!("{} is used and not {}", quote(path), quote(ignored)));
+        notes.push(format!("using {} and ignoring {}", quote(path), quote(ignored)));
     } else if compose_named {
-        notes.push(format!("{} belongs to the deployment, too", quote(path)));
+        notes.push(format!("also using {}, which is part of the deployment", quote(path)));
     }
     Ok(Some(path.clone()))
 }
@@ -199,10 +200,11 @@ fn without_jaco(
 }
 
 fn nothing_in(directory: &str) -> UserError {
-    let place = if directory.is_empty() { "this folder".to_owned() } else { quote(directory) };
+    let place = if directory.is_empty() { "this directory".to_owned() } else { quote(directory) };
     let names = COMPOSE_NAMES.join(", ");
     let text = format!(
-        "nothing to deploy in {place}: it has no jaco.yaml and no compose file ({names}); name a file or another folder"
+        "nothing to deploy in {place}: no jaco.yaml or compose file ({names}) found; specify a file or another \
+         directory"
     );
     wrong(&text, if directory.is_empty() { "." } else { directory })
 }

@@ -46,7 +46,7 @@ pub async fn push(
     let layers = image.layer_count();
     let start = PushStart { configuration: image.configuration.clone(), ..start };
     let (input, mut events) = client.push(start, invocation.deadline(START)).await?;
-    let ended = || UserError::new(ErrorCode::Unreachable, "the node has ended the push without a result; try again");
+    let ended = || UserError::new(ErrorCode::Unreachable, "the node ended the push without a result; try again");
     let Some(Event::Wanted(wanted)) = events.next().await?.and_then(|event| event.event) else { return Err(ended()) };
     let sent_layers = wanted.diff_ids.len();
     let mut sent_bytes = 0;
@@ -64,7 +64,7 @@ pub async fn push(
         tokio::select! {
             biased;
             Some(report) = reports.recv() => {
-                let unreadable = |error| UserError::new(ErrorCode::DockerError, format!("a layer cannot be read: {error}"));
+                let unreadable = |error| UserError::new(ErrorCode::DockerError, format!("cannot read a layer: {error}"));
                 sent_bytes += report.map_err(unreadable)? as u64;
                 meter.show("sending", sent_bytes);
             }

@@ -54,10 +54,7 @@ struct RootFs {
 
 /// Returns the error for a `docker` command that cannot be started.
 pub fn no_docker(error: &io::Error) -> UserError {
-    UserError::new(
-        ErrorCode::DockerError,
-        format!("`docker` cannot be started on this machine: {error}; install Docker"),
-    )
+    UserError::new(ErrorCode::DockerError, format!("cannot run `docker` on this host: {error}; install Docker"))
 }
 
 impl SavedImage {
@@ -65,23 +62,26 @@ impl SavedImage {
     /// repository.
     pub fn of(reference: &str) -> Result<SavedImage, UserError> {
         let failed = |text: String| UserError::new(ErrorCode::DockerError, text);
-        let no_file = |error| failed(format!("no temporary file can be made: {error}; TMPDIR names another folder"));
+        let no_file =
+            |error| failed(format!("cannot create a temporary file: {error}; set TMPDIR to another directory"));
         let archive = tempfile::tempfile().map_err(no_file)?;
         let mut docker = Command::new("docker");
         docker.args(["save", "--", reference]).stdin(Stdio::null()).stdout(archive.try_clone().map_err(no_file)?);
         let ended = docker.stderr(Stdio::piped()).output().map_err(|error| no_docker(&error))?;
         if !ended.status.success() {
             let reason = String::from_utf8_lossy(&ended.stderr);
-            return Err(failed(format!("this machine's Docker cannot save it: {:.300}", reason.trim())));
+            return Err(failed(format!("`docker save` failed: {:.300}", reason.trim())));
         }
-        SavedImage::read(archive).map_err(|error| failed(format!("what `docker save` wrote cannot be read: {error}")))
+        SavedImage::read(archive).map_err(|error| failed(format!("cannot read the output of `docker save`: {error}")))
     }
 
     fn read(mut archive: File) -> io::Result<SavedImage> {
         let files = list(&mut archive)?;
-        let place = |name: &str| files.get(name).copied().ok_or_else(|| io::Error::other(format!("it lacks {name}")));
+        let place =
+            |name: &str| files.get(name).copied().ok_or_else(|| io::Error::other(format!("the archive lacks {name}")));
         let listed: Vec<Listed> = serde_json::from_slice(&small_file(&archive, place("manifest.json")?)?)?;
-        let Listed { config, layers } = listed.first().ok_or_else(|| io::Error::other("it has no image"))?;
+        let Listed { config, layers } =
+            listed.first().ok_or_else(|| io::Error::other("the archive contains no image"))?;
         let configuration = small_file(&archive, place(config)?)?;
         let diff_ids = serde_json::from_slice::<Configuration>(&configuration)?.rootfs.diff_ids;
         let layers = diff_ids.into_iter().zip(layers.iter().flatten()).map(|(id, name)| Ok((id, place(name)?)));
@@ -137,7 +137,7 @@ fn open(mut archive: &File, place: Place) -> io::Result<impl Read> {
 
 fn small_file(archive: &File, place: Place) -> io::Result<Vec<u8>> {
     if place.size > MAX_JSON_BYTES {
-        return Err(io::Error::other(format!("a description has more than {MAX_JSON_BYTES} bytes")));
+        return Err(io::Error::other(format!("a JSON metadata file exceeds {MAX_JSON_BYTES} bytes")));
     }
     let mut bytes = Vec::new();
     open(archive, place)?.read_to_end(&mut bytes).map(|_| bytes)

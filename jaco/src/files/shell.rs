@@ -54,7 +54,8 @@ pub(super) fn warning(checked: &Checked, passed_over: &[String]) -> Option<Remar
     let first = names.first()?;
     let more = if names.len() > NAMED { " and more" } else { "" };
     let message = format!(
-        "this shell has other values for {}{more}, which are not used; -e {first} takes one from there, and --shell-variables all",
+        "ignoring different values in this shell for {}{more}; pass -e {first} to use one, or --shell-variables to \
+         use all",
         names.get(..NAMED).unwrap_or(&names).join(", ")
     );
     Some(Remark::plain("warning", message))

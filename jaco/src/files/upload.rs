@@ -60,7 +60,7 @@ impl Upload {
             }
         }
         while !client.replicate_blobs(self.all.clone(), invocation.deadline(CALL)).await?.done {
-            meter.show("copying to other nodes", 0);
+            meter.show("replicating to other nodes", 0);
         }
         meter.finish();
         Ok(())
@@ -80,7 +80,7 @@ async fn send(
             .content
             .seek(SeekFrom::Start(offset))
             .and_then(|_| blob.content.by_ref().take(PIECE_BYTES).read_to_end(&mut data));
-        meter.add(read.map_err(|error| UserError::internal("a temporary file cannot be read", error))?);
+        meter.add(read.map_err(|error| UserError::internal("cannot read a temporary file", error))?);
         offset = client
             .write_blob(BlobPiece { blob: blob.id.to_string(), offset, data }, invocation.deadline(CALL))
             .await?

@@ -93,7 +93,7 @@ pub(super) enum Answer {
 impl Answers {
     /// Returns the next response. Cancel-safe.
     pub(super) async fn next(&mut self) -> Result<Answer, UserError> {
-        let ended = || UserError::new(ErrorCode::Unreachable, "the daemon ended the session");
+        let ended = || UserError::new(ErrorCode::Unreachable, "the daemon closed the session");
         Ok(match self {
             Answers::Exec(answers) => match answers.next().await?.ok_or_else(ended)?.event {
                 Some(exec_response::Event::Stdout(piece)) => Answer::Data(piece),

@@ -16,7 +16,7 @@ pub fn check_replaceable(path: &Path) -> io::Result<()> {
     let is_in_dev = path.parent() == Some("/dev".as_ref());
     let is_special = || path.metadata().is_ok_and(|found| !found.is_file() && !found.is_dir());
     if is_in_dev || is_special() {
-        return Err(io::Error::other("it is no regular file"));
+        return Err(io::Error::other("not a regular file"));
     }
     Ok(())
 }

@@ -38,7 +38,7 @@ async fn until(
     invocation: &Invocation<'_>,
     deadline: Deadline,
 ) -> Result<ClusterStatusResponse, UserError> {
-    let goal = if initialized { "as a member" } else { "without a cluster" };
+    let goal = if initialized { "as a cluster member" } else { "without a cluster" };
     let ask = async {
         loop {
             if let Ok(client) = invocation.connect_locally().await
@@ -54,7 +54,7 @@ async fn until(
         UserError::new(
             ErrorCode::WaitTimeout,
             format!(
-                "the daemon has not come back {goal} within {}: see its log, and jaco cluster status",
+                "the daemon did not restart {goal} within {}; check its log and `jaco cluster status`",
                 duration(deadline.length())
             ),
         )

@@ -37,7 +37,10 @@ fn held_by_dead_nodes(left: &[Replica], nodes: &[NodeInfo]) -> Option<String> {
         } else {
             "was removed from the cluster"
         };
-        format!("Note: {} is on {}, which {state}: the node removes it when it is back\n", replica.id, replica.host)
+        format!(
+            "Note: {} is on {}, which {state}; the node will remove it when it comes back\n",
+            replica.id, replica.host
+        )
     };
     left.iter().all(|replica| is_dead(&replica.host, nodes)).then(|| left.iter().map(note).collect())
 }
@@ -112,8 +115,7 @@ fn timed_out(deployment: &str, deadline: Deadline, left: &Remains) -> UserError 
     let replicas = left.replicas.iter().map(|replica| format!("replica/{} on {}", replica.id, replica.host));
     let left: Vec<String> = record.into_iter().chain(replicas).collect();
     let after = duration(deadline.length());
-    let message =
-        format!("deployment {deployment} is deleted, but after {after} these are not gone: {}", left.join(", "));
+    let message = format!("deployment {deployment} was deleted, but these remain after {after}: {}", left.join(", "));
     UserError::new(ErrorCode::WaitTimeout, message).with("deployment", deployment)
 }
 

@@ -38,7 +38,7 @@ fn problem_in(check: &CheckMeshResponse, expected: &[&str]) -> Option<String> {
         endpoint => format!("{} ({endpoint})", path.hostname),
     }));
     (!silent.is_empty())
-        .then(|| format!("no answer from {}; firewalls must let UDP through both ways", silent.join(", ")))
+        .then(|| format!("no response from {}; firewalls must allow UDP in both directions", silent.join(", ")))
 }
 
 #[cfg(test)]

@@ -42,7 +42,7 @@ fn judge(goal: Goal, progress: &NodeProgressResponse) -> Result<bool, UserError>
         return Ok(true);
     }
     if !progress.member {
-        let text = format!("{hostname} is no member of the cluster any more");
+        let text = format!("{hostname} is no longer a cluster member");
         return Err(UserError::new(ErrorCode::NodeNotFound, text).with("hostname", hostname));
     }
     if progress.timed_out {
@@ -50,15 +50,15 @@ fn judge(goal: Goal, progress: &NodeProgressResponse) -> Result<bool, UserError>
         return Err(UserError::new(
             ErrorCode::DrainTimeout,
             format!(
-                "{hostname} was not emptied in time, and stays a member: {left} did not move; run the command again \
-                 to go on, or jaco node uncordon {hostname} to call it off"
+                "draining {hostname} timed out, and it remains a member: {left} did not move; run the command again \
+                 to continue, or `jaco node uncordon {hostname}` to cancel"
             ),
         )
         .with("hostname", hostname)
         .with("remaining", left));
     }
     if !progress.under_way {
-        let text = format!("somebody called it off: {hostname} stays, and takes replicas");
+        let text = format!("the operation was canceled: {hostname} remains in the cluster and is schedulable");
         return Err(UserError::new(ErrorCode::Conflict, text).with("hostname", hostname));
     }
     Ok(false)
@@ -104,8 +104,9 @@ fn timed_out(hostname: &str, last: &NodeProgressResponse, deadline: Deadline) ->
     UserError::new(
         ErrorCode::WaitTimeout,
         format!(
-            "{hostname} still has {} after {}; the cluster goes on with it, and the same command waits again",
-            if left.is_empty() { "its place" } else { &left },
+            "{hostname} still has {} after {}; the operation continues in the cluster, so run the same command to \
+             keep waiting",
+            if left.is_empty() { "its cluster membership" } else { &left },
             duration(deadline.length())
         ),
     )
@@ -147,7 +148,7 @@ impl ProgressReader<'_> {
                 Err(error) => return Err(error),
             },
         };
-        events.next().await?.ok_or_else(|| UserError::new(ErrorCode::Unreachable, "the daemon ended the watch"))
+        events.next().await?.ok_or_else(|| UserError::new(ErrorCode::Unreachable, "the daemon closed the watch"))
     }
 }
 

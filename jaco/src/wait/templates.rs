@@ -35,14 +35,12 @@ pub(super) async fn until_each_starts(
             Some(Ok(())) => with_step("ready", Standing::Done),
             // A viewer may wait for a rollout, but may not start anything.
             Some(Err(error)) if error.code == ErrorCode::PermissionDenied => {
-                with_step("not checked: that needs the role deployer", Standing::Done)
+                with_step("not checked: requires the deployer role", Standing::Done)
             }
             Some(Err(error)) if error.code == ErrorCode::SandboxUnavailable => {
                 progress.update(&with_step("cannot start", Standing::Failed));
-                let why = format!(
-                    "{}; the revision stays applied until you correct it, or run `jaco rollback`",
-                    error.message
-                );
+                let why =
+                    format!("{}; the revision remains applied until you fix it or run `jaco rollback`", error.message);
                 return Err(aborted(target, &why).with("service", template));
             }
             Some(Err(error)) => return Err(error),

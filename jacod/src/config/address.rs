@@ -150,13 +150,14 @@ pub(super) fn resolve(
 /// that select it.
 fn no_private_address(interfaces: &[Interface], listen: u16, cluster: u16) -> String {
     let Some(Interface { name, address }) = public_address(interfaces) else {
-        return "no private address found on this machine to bind and advertise; \
-                set listen_addr and cluster_addr to one"
+        return "this host has no private address to bind and advertise; set listen_addr and cluster_addr to an \
+                address of this host"
             .to_owned();
     };
     format!(
-        "this machine has no private address for the other nodes, only the public one {address} ({name}). To use it, \
-         write these two lines into the file:\nlisten_addr: {address}:{listen}\ncluster_addr: {address}:{cluster}"
+        "this host has no private address for other nodes to use, only the public address {address} ({name}); to \
+         use it, add these two lines to the file:\nlisten_addr: {address}:{listen}\ncluster_addr: \
+         {address}:{cluster}"
     )
 }
 

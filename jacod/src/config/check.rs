@@ -148,7 +148,7 @@ impl File {
         self.check_paths(problems);
         let node = listen.zip(cluster).map(|(listen, cluster)| Addresses { listen, cluster });
         if node.is_some_and(|node| node.listen == node.cluster) {
-            problems.add("cluster_addr", "it is the same as listen_addr; give it another port");
+            problems.add("cluster_addr", "must differ from listen_addr; use another port");
         }
         let wg_port = problems.keep("wg_port", port(self.wg_port));
         let dns_port = problems.keep("dns.port", port(self.dns.port).and_then(not_53));
@@ -200,12 +200,12 @@ impl File {
 
     fn check_default_monitor(&self, problems: &mut Problems) -> Option<Duration> {
         let monitor = humantime::parse_duration(&self.default_monitor);
-        problems.keep("default_monitor", monitor.map_err(|_| "it is a duration such as 10s".to_owned()))
+        problems.keep("default_monitor", monitor.map_err(|_| "must be a duration such as 10s".to_owned()))
     }
 
     fn check_acme(&self, problems: &mut Problems) -> AcmeSettings {
         if self.acme_dns_hook.as_ref().is_some_and(|hook| !hook.is_absolute()) {
-            problems.add("acme_dns_hook", "it is not an absolute path");
+            problems.add("acme_dns_hook", "must be an absolute path");
         }
         let read =
             |path: &PathBuf| std::fs::read_to_string(path).map_err(|error| format!("{}: {error}", path.display()));
@@ -228,17 +228,19 @@ impl File {
             let address =
                 text.parse::<SocketAddr>().ok().or_else(|| text.parse::<IpAddr>().ok().map(|ip| (ip, 53).into()));
             match address {
-                None => problems.add("dns.forwarders", format!("{text:?} is not `address` or `address:port`")),
+                None => {
+                    problems.add("dns.forwarders", format!("{text:?} is not in the form `address` or `address:port`"))
+                }
                 Some(address) if address.ip() == IpAddr::V4(Ipv4Addr::new(127, 0, 0, 11)) => {
                     problems.add(
                         "dns.forwarders",
-                        "127.0.0.11 is the engine's resolver inside containers, not one of this host",
+                        "127.0.0.11 is Docker's embedded DNS server, which exists only inside containers",
                     );
                 }
                 Some(address) if in_pool(address.ip(), pool) => {
                     problems.add(
                         "dns.forwarders",
-                        format!("{} is inside ipam_pool: the cluster would ask itself", address.ip()),
+                        format!("{} is inside ipam_pool, so the cluster would forward queries to itself", address.ip()),
                     );
                 }
                 Some(address) => forwarders.push(address),

@@ -74,10 +74,10 @@ impl Config {
             seen = Some(versions);
             let acme = view.get(CLUSTER_KEY);
             for disagreement in [self.disagreements(cluster), self.acme_disagreements(cluster, acme)].concat() {
-                tracing::warn!(%disagreement, "jacod.yaml is not followed: the cluster has its own value");
+                tracing::warn!(%disagreement, "ignoring a setting in jacod.yaml that differs from the cluster-wide value");
             }
             if let Err(error) = keep(&self.data_dir, cluster, acme) {
-                tracing::warn!(%error, "`jacod config` cannot show the values of the cluster");
+                tracing::warn!(%error, "cannot save the cluster-wide settings; `jacod config` cannot show them");
             }
         }
     }
@@ -87,7 +87,9 @@ impl Config {
             [&self.acme, acme.unwrap_or(&self.acme)].map(|acme| jaco_certificates::settings_of(cluster, acme));
         let different =
             file.into_iter().zip(shared.into_values()).filter(|((_, file), shared)| !file.is_empty() && file != shared);
-        different.map(|((key, file), shared)| format!("{key}: the file says {file}, the cluster {shared}")).collect()
+        different
+            .map(|((key, file), shared)| format!("{key}: {file} in the file, but {shared} in the cluster"))
+            .collect()
     }
 
     /// Returns the keys whose value in the file differs from the cluster record, each with both values. The cluster's
@@ -96,7 +98,7 @@ impl Config {
         let mut found = Vec::new();
         let mut compare = |key: &str, file: String, record: String| {
             if file != record {
-                found.push(format!("{key}: the file says {file}, the cluster {record}"));
+                found.push(format!("{key}: {file} in the file, but {record} in the cluster"));
             }
         };
         compare("ipam_pool", self.ipam_pool.to_string(), cluster.ipam_pool.to_string());
@@ -125,7 +127,7 @@ impl Config {
         notes.extend(self.acme_disagreements(cluster, acme.as_ref()));
         let acme = acme.as_ref().unwrap_or(&self.acme).clone();
         if *hostname != self.hostname {
-            notes.push(format!("hostname: the node joined as {hostname}, and keeps that name"));
+            notes.push(format!("hostname: the node joined as {hostname} and keeps that name"));
         }
         let comments: String = notes.iter().map(|note| format!("# {note}\n")).collect();
         comments + &Config { hostname: hostname.clone(), acme, ..self.in_cluster(cluster) }.to_yaml()

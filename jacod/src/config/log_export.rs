@@ -19,7 +19,7 @@ impl LogExport {
     pub(super) fn check(&self) -> Result<ExportSettings, String> {
         for (key, path) in [("headers_file", &self.headers_file), ("ca_file", &self.ca_file)] {
             if path.as_ref().is_some_and(|path| !path.is_absolute()) {
-                return Err(format!("{key} is not an absolute path"));
+                return Err(format!("{key} must be an absolute path"));
             }
         }
         let url = ExportSettings::parse_url(&self.url)?;

@@ -11,17 +11,18 @@ use super::LogLevel;
 
 pub(super) fn public_names(texts: &[String]) -> Result<Vec<PublicName>, String> {
     if texts.len() > Node::MAX_PUBLIC_NAMES {
-        return Err(format!("{} names are given, and a node has at most {}", texts.len(), Node::MAX_PUBLIC_NAMES));
+        return Err(format!("too many names ({}); the maximum is {}", texts.len(), Node::MAX_PUBLIC_NAMES));
     }
     texts.iter().map(|text| PublicName::new(text.as_str()).map_err(|error| error.to_string())).collect()
 }
 
 pub(super) fn log_level(text: &str) -> Result<LogLevel, String> {
-    LogLevel::parse(&text.to_ascii_lowercase()).ok_or_else(|| format!("{text:?} is none of debug, info, warn, error"))
+    LogLevel::parse(&text.to_ascii_lowercase())
+        .ok_or_else(|| format!("{text:?} is not a log level; use debug, info, warn or error"))
 }
 
 pub(super) fn socket_address(text: &str) -> Result<SocketAddr, String> {
-    text.parse().map_err(|_| format!("{text:?} is not host:port with an address as host"))
+    text.parse().map_err(|_| format!("{text:?} is not in the form host:port, where host is an IP address"))
 }
 
 pub(super) fn local_address(text: &str) -> Result<SocketAddr, String> {
@@ -29,12 +30,15 @@ pub(super) fn local_address(text: &str) -> Result<SocketAddr, String> {
     if address.ip().is_loopback() {
         Ok(address)
     } else {
-        Err(format!("{text:?} is not a loopback address; metrics have no authentication"))
+        Err(format!("{text:?} must be a loopback address, because the metrics endpoint has no authentication"))
     }
 }
 
 pub(super) fn port(number: u32) -> Result<u16, String> {
-    u16::try_from(number).ok().filter(|port| *port > 0).ok_or_else(|| format!("{number} is not between 1 and 65535"))
+    u16::try_from(number)
+        .ok()
+        .filter(|port| *port > 0)
+        .ok_or_else(|| format!("{number} is not a port between 1 and 65535"))
 }
 
 pub(super) fn network(text: &str) -> Result<Ipv4Net, String> {
@@ -58,7 +62,9 @@ pub(super) fn check_resources(resources: &jaco_types::Amounts) -> Result<(), Str
         resources.len() <= Node::MAX_GENERIC_RESOURCES && resources.keys().all(|name| Node::is_resource_name(name));
     if !is_valid {
         let most = Node::MAX_GENERIC_RESOURCES;
-        return Err(format!("it has up to {most} names such as `gpu`; `cpus` and `memory` are measured"));
+        return Err(format!(
+            "must have at most {most} resource names such as `gpu`; `cpus` and `memory` are detected automatically"
+        ));
     }
     Ok(())
 }
@@ -107,13 +113,18 @@ pub(super) fn duration_or_default(
 /// Rejects port 53: the firewall blocks the resolver's port from outside, and port 53 must stay available to the host
 /// and to deployments.
 pub(super) fn not_53(port: u16) -> Result<u16, String> {
-    if port == 53 { Err("containers ask at port 53 anyway; the daemon needs another one".to_owned()) } else { Ok(port) }
+    if port == 53 {
+        Err("must not be 53; containers query port 53 regardless, but the resolver must listen on another port"
+            .to_owned())
+    } else {
+        Ok(port)
+    }
 }
 
 pub(super) fn address_range(text: &str) -> Result<IpNet, String> {
     text.parse()
         .or_else(|_| text.parse::<IpAddr>().map(IpNet::from))
-        .map_err(|_| format!("{text:?} is neither an address nor a range such as 10.0.0.0/24"))
+        .map_err(|_| format!("{text:?} is not an IP address or a CIDR range such as 10.0.0.0/24"))
 }
 
 pub(super) fn access_log(text: &str, with_query: bool) -> Result<Option<AccessLogOptions>, String> {
@@ -121,7 +132,7 @@ pub(super) fn access_log(text: &str, with_query: bool) -> Result<Option<AccessLo
         "off" => Ok(None),
         "journal" => Ok(Some(AccessLogOptions { file: None, with_query })),
         path if path.starts_with('/') => Ok(Some(AccessLogOptions { file: Some(path.into()), with_query })),
-        _ => Err(format!("{text:?} is none of off, journal, or a path such as /var/log/jaco/access.log")),
+        _ => Err(format!("{text:?} must be off, journal, or an absolute path such as /var/log/jaco/access.log")),
     }
 }
 
@@ -129,7 +140,6 @@ pub(super) fn access_log(text: &str, with_query: bool) -> Result<Option<AccessLo
 pub(super) fn host_address(text: &str) -> Result<std::net::IpAddr, String> {
     let address =
         text.parse().ok().filter(|address: &std::net::IpAddr| !address.is_unspecified() && !address.is_multicast());
-    address.ok_or_else(|| {
-        format!("{text:?} is not the address of a machine; write one such as 203.0.113.5, without a port")
-    })
+    address
+        .ok_or_else(|| format!("{text:?} is not a host IP address; use an address such as 203.0.113.5, without a port"))
 }

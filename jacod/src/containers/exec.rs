@@ -44,7 +44,7 @@ fn action(PermittedExec { subject, mut start, .. }: PermittedExec) -> Result<Act
             Ok(Action::ForwardPort { replica: start.target, container, port })
         }
         (action, subject) => Err(UserError::internal(
-            "the session cannot be served",
+            "cannot serve the exec session",
             format!("{:?} on {subject:?}", action.as_ref().map(std::mem::discriminant)),
         )),
     }

@@ -89,8 +89,8 @@ impl Cycle {
         };
         match tokio::time::timeout(CATCH_UP, caught_up).await {
             Ok(Ok(())) => {}
-            Ok(Err(error)) => tracing::warn!(%error, "serving before this node has caught up"),
-            Err(_elapsed) => tracing::warn!(after = ?CATCH_UP, "serving before this node has caught up"),
+            Ok(Err(error)) => tracing::warn!(%error, "serving the API before this node has caught up"),
+            Err(_elapsed) => tracing::warn!(after = ?CATCH_UP, "serving the API before this node has caught up"),
         }
         tasks::api::start(&self.parts, &self.api);
         self.parts.monitoring.ready.store(true, Ordering::Release);
@@ -119,12 +119,12 @@ impl Cycle {
     async fn wait(&self, signals: &mut StopSignals) -> anyhow::Result<End> {
         let Base { config, supervisor, rebuild, .. } = &self.parts.base;
         tokio::select! {
-            _ = signals.terminate.recv() => tracing::info!("stopping: SIGTERM"),
-            _ = signals.interrupt.recv() => tracing::info!("stopping: SIGINT"),
+            _ = signals.terminate.recv() => tracing::info!("received SIGTERM; shutting down"),
+            _ = signals.interrupt.recv() => tracing::info!("received SIGINT; shutting down"),
             () = rebuild.cancelled() => return Ok(End::Rebuild),
             cluster_id = self.removed() => return Ok(End::Removed { cluster_id }),
             next = own_address::until_replaced(config) => {
-                anyhow::bail!("the node's address is {next} now, so jacod must start anew")
+                anyhow::bail!("the node's address changed to {next}; jacod must restart")
             }
             fatal = supervisor.fatal() => anyhow::bail!("{fatal}"),
         }
@@ -153,7 +153,7 @@ impl Cycle {
         tracing::info!(
             tasks = report.joined.len(),
             "{}",
-            if is_last { "jacod has stopped" } else { "every part has stopped" }
+            if is_last { "jacod has stopped" } else { "all components have stopped" }
         );
     }
 }

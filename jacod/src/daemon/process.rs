@@ -46,11 +46,10 @@ impl Process {
     pub(super) fn start(config: Config, logging: Logging) -> anyhow::Result<Process> {
         // Lock first: a second daemon must not touch the sockets of the running one.
         let lock = data_dir::lock(&config.data_dir)?;
-        jaco_controlplane::Staging::finish(&lock)
-            .context("a restore or recovery that was decided cannot be finished")?;
+        jaco_controlplane::Staging::finish(&lock).context("cannot finish an interrupted restore or recovery")?;
         jaco_controlplane::finish_moving_aside(&config.data_dir, SystemClock::new().now_ms())
-            .context("the state of a cluster that this node left cannot be moved aside")?;
-        let mut inherited = Inherited::take().context("the service manager's sockets cannot be taken over")?;
+            .context("cannot move aside the state of the cluster that this node left")?;
+        let mut inherited = Inherited::take().context("cannot inherit the sockets from systemd")?;
         let control = inherited.control(&config.unix_socket)?;
         control.set_nonblocking(true)?;
         let listeners = Listeners::bind(&config)?;

@@ -53,7 +53,7 @@ fn a_container_is_described_by_what_is_ours() {
 #[test]
 fn a_file_is_bounded_and_says_so() {
     let large = file("log.jsonl", vec![b'x'; LARGEST + 5]);
-    assert!(large.data.len() < LARGEST + 100 && large.data.ends_with(b"(cut off here)\n"));
+    assert!(large.data.len() < LARGEST + 100 && large.data.ends_with(b"(truncated)\n"));
     assert_eq!(file("a", b"b".to_vec()).data, b"b");
 }
 

@@ -102,7 +102,7 @@ impl<S: Subscriber> Layer<S> for Repeats {
             LogDecision::LeaveOut => false,
             LogDecision::Pass { left_out: 0 } => true,
             LogDecision::Pass { left_out } => {
-                tracing::warn!(target: "jacod::logging", left_out, by = metadata.target(), "a message was repeated, and comes again");
+                tracing::warn!(target: "jacod::logging", left_out, by = metadata.target(), "suppressed repetitions of the following message");
                 true
             }
         }

@@ -27,7 +27,8 @@ where
     let url = if endpoint.contains("://") { endpoint } else { format!("http://{endpoint}") };
     ensure!(
         url.starts_with("http://") && !url.contains('@'),
-        "{VARIABLE} must be host:port of a collector that takes OTLP over gRPC without TLS, such as 127.0.0.1:4317"
+        "{VARIABLE} must be the host:port of a collector that accepts OTLP over gRPC without TLS, such as \
+         127.0.0.1:4317"
     );
     let exporter = SpanExporter::builder().with_tonic().with_endpoint(url).build().context(VARIABLE)?;
     let facts = [

@@ -22,14 +22,16 @@ pub(super) fn encode(encoder: &mut DescriptorEncoder<'_>, view: &View, now_ms: u
         let labels = |task: &Task| vec![("task", task.task.clone()), ("deployment", task.deployment.clone())];
         gauges(encoder, name, help, status.tasks.iter().filter_map(|task| Some((labels(task), value(task)?))))
     };
-    of_tasks("backup_failed", "1 if the last run has failed", |task| Some((!task.error.is_empty()).into()))?;
-    of_tasks("backup_overdue", "1 if a run should have succeeded by now", |task| Some(task.is_overdue.into()))?;
-    of_tasks("backup_success_timestamp_seconds", "Start of the last run that has succeeded", |task| {
+    of_tasks("backup_failed", "1 if the last run failed", |task| Some((!task.error.is_empty()).into()))?;
+    of_tasks("backup_overdue", "1 if no run succeeded in time", |task| Some(task.is_overdue.into()))?;
+    of_tasks("backup_success_timestamp_seconds", "Start time of the last successful run", |task| {
         task.succeeded_at_ms.map(seconds)
     })?;
-    of_tasks("backup_duration_seconds", "Length of the last run", |task| Some(seconds(task.took_ms)))?;
-    of_tasks("backup_freeze_seconds", "Longest freeze of the last run", |task| Some(seconds(task.frozen_ms)))?;
-    of_tasks("backup_added_bytes", "Bytes that the last run has added to the repository", |task| {
+    of_tasks("backup_duration_seconds", "Duration of the last run", |task| Some(seconds(task.took_ms)))?;
+    of_tasks("backup_freeze_seconds", "Longest container freeze in the last run", |task| {
+        Some(seconds(task.frozen_ms))
+    })?;
+    of_tasks("backup_added_bytes", "Bytes added to the repository by the last run", |task| {
         Some(task.added_bytes as f64)
     })?;
     let of_volume = |volume: &Volume| {
@@ -41,5 +43,10 @@ pub(super) fn encode(encoder: &mut DescriptorEncoder<'_>, view: &View, now_ms: u
         (labels, seconds(volume.saved_at_ms.unwrap_or(0)))
     };
     let volumes = status.volumes.iter().filter(|volume| !volume.is_left_out).map(of_volume);
-    gauges(encoder, "backup_volume_timestamp_seconds", "Time of the newest backup of a volume; 0 without one", volumes)
+    gauges(
+        encoder,
+        "backup_volume_timestamp_seconds",
+        "Time of the newest backup of a volume, or 0 if it has none",
+        volumes,
+    )
 }

@@ -10,22 +10,22 @@ pub(super) fn encode(encoder: &mut DescriptorEncoder<'_>, view: &View, version: 
     gauges(
         encoder,
         "build_info",
-        "1, with the daemon's version",
+        "Always 1, labeled with the daemon version",
         [(vec![("version", version.to_owned())], 1.0)].into_iter(),
     )?;
     let nodes = view.list::<Node>().map(|node| {
         let state = view.get::<NodeStatus>(&node.id.to_string()).map_or(NodeState::Joining, |status| status.state);
         (vec![("hostname", node.hostname.to_string()), ("state", state.to_string())], 1.0)
     });
-    gauges(encoder, "node_state", "1, with the state of each node", nodes)?;
+    gauges(encoder, "node_state", "1 for the current state of each node", nodes)?;
     let deployments = |holds: fn(&Deployment) -> bool| {
         view.list::<Deployment>()
             .map(move |deployment| (vec![("deployment", deployment.name.to_string())], holds(deployment).into()))
     };
     let active = deployments(|deployment| deployment.status == DeploymentStatus::Active);
-    gauges(encoder, "deployment_active", "1 while every replica of a deployment runs", active)?;
+    gauges(encoder, "deployment_active", "1 while all replicas of a deployment are running", active)?;
     let aborted = deployments(|deployment| deployment.outcomes.last_abort.is_some());
-    gauges(encoder, "deployment_aborted", "1 if the last release of a deployment was aborted", aborted)?;
+    gauges(encoder, "deployment_aborted", "1 if the last update of a deployment was aborted", aborted)?;
     let backup = view.audit().rfind(|record| record.event == "backup_taken");
     let backup = backup.map(|record| (Vec::new(), record.time_ms as f64 / 1e3));
     gauges(encoder, "backup_timestamp_seconds", "Time of the last backup in the audit log", backup.into_iter())

@@ -12,11 +12,16 @@ use super::{Labels, counter, gauge, gauges};
 pub(super) fn ingress(encoder: &mut DescriptorEncoder<'_>, stats: &Stats) -> Result {
     finished(encoder, "ingress", &[(Vec::new(), &stats.finished)])?;
     gauge(encoder, "ingress_connections", "Open client connections", stats.active_connections)?;
-    gauge(encoder, "ingress_waiting_bytes", "Bytes of answers that clients have not taken", stats.waiting_bytes)?;
-    counter(encoder, "ingress_refused_connections", "Connections over a limit", stats.refused_connections)?;
-    counter(encoder, "ingress_retries", "Requests sent again", stats.retries)?;
-    counter(encoder, "ingress_upstream_failures", "Failures of upstreams", stats.upstream_failures)?;
-    counter(encoder, "ingress_dropped_log_lines", "Lines missing in the access log", stats.dropped_log_lines)?;
+    gauge(encoder, "ingress_waiting_bytes", "Response bytes not yet received by clients", stats.waiting_bytes)?;
+    counter(
+        encoder,
+        "ingress_refused_connections",
+        "Connections rejected because of a limit",
+        stats.refused_connections,
+    )?;
+    counter(encoder, "ingress_retries", "Retried requests", stats.retries)?;
+    counter(encoder, "ingress_upstream_failures", "Upstream failures", stats.upstream_failures)?;
+    counter(encoder, "ingress_dropped_log_lines", "Lines dropped from the access log", stats.dropped_log_lines)?;
     routes(encoder, stats)
 }
 
@@ -37,18 +42,21 @@ fn routes(encoder: &mut DescriptorEncoder<'_>, stats: &Stats) -> Result {
             _ => family.encode_family(&labels(name))?.encode_gauge(&value(route)),
         })
     };
-    each("route_in_flight", "Requests under way", MetricType::Gauge, |route| route.in_flight)?;
-    each("route_connections", "Open connections, by their first request", MetricType::Gauge, |route| {
+    each("route_in_flight", "Requests in flight", MetricType::Gauge, |route| route.in_flight)?;
+    each("route_connections", "Open connections, by the route of their first request", MetricType::Gauge, |route| {
         route.connections
     })?;
-    each("route_received_bytes", "Bytes of bodies from clients", MetricType::Counter, |route| route.received_bytes)?;
-    each("route_sent_bytes", "Bytes of bodies to clients", MetricType::Counter, |route| route.sent_bytes)
+    each("route_received_bytes", "Request body bytes received from clients", MetricType::Counter, |route| {
+        route.received_bytes
+    })?;
+    each("route_sent_bytes", "Response body bytes sent to clients", MetricType::Counter, |route| route.sent_bytes)
 }
 
 /// Encodes the request counts by status class, and the latency histogram.
 fn finished(encoder: &mut DescriptorEncoder<'_>, prefix: &str, series: &[(Labels, &Finished)]) -> Result {
     let name = format!("{prefix}_requests");
-    let mut family = encoder.encode_descriptor(&name, "Finished requests by class", None, MetricType::Counter)?;
+    let mut family =
+        encoder.encode_descriptor(&name, "Completed requests by status class", None, MetricType::Counter)?;
     for (labels, finished) in series {
         for (class, count) in (1..).zip(&finished.requests) {
             let labels = [labels.clone(), vec![("class", format!("{class}xx"))]].concat();
@@ -56,7 +64,7 @@ fn finished(encoder: &mut DescriptorEncoder<'_>, prefix: &str, series: &[(Labels
         }
     }
     let name = format!("{prefix}_duration_seconds");
-    let mut family = encoder.encode_descriptor(&name, "Time of a request", None, MetricType::Histogram)?;
+    let mut family = encoder.encode_descriptor(&name, "Request latency", None, MetricType::Histogram)?;
     for (labels, finished) in series {
         let bounds = DURATION_BUCKETS_MICROS.iter().map(|micros| *micros as f64 / 1e6).chain([f64::INFINITY]);
         let buckets: Vec<(f64, u64)> = bounds.zip(finished.durations).collect();
@@ -84,10 +92,10 @@ pub(super) fn certificates(
     each("certificate_days_left", "Days until a certificate expires", &|status| {
         Some((status.issued?.not_after_ms as f64 - now_ms as f64) / 86_400_000.0)
     })?;
-    each("certificate_overdue", "1 if it is nearer to its end than it should be", &|status| {
+    each("certificate_overdue", "1 if the certificate is overdue for renewal", &|status| {
         Some(status.warning.is_some().into())
     })?;
-    each("certificate_failing", "1 if the last attempt failed, or none can be made", &|status| {
+    each("certificate_failing", "1 if the last issuance attempt failed, or no attempt is possible", &|status| {
         Some(status.message.is_some().into())
     })
 }

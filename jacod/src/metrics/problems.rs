@@ -22,7 +22,12 @@ impl Collector for Problems {
             ];
             (labels, 1.0)
         });
-        gauges(&mut encoder, "problem", "1, with each problem of the cluster", series)?;
-        gauges(&mut encoder, "problems", "Problems of the cluster", [(Vec::new(), self.0.len() as f64)].into_iter())
+        gauges(&mut encoder, "problem", "1 for each problem in the cluster", series)?;
+        gauges(
+            &mut encoder,
+            "problems",
+            "Number of problems in the cluster",
+            [(Vec::new(), self.0.len() as f64)].into_iter(),
+        )
     }
 }

@@ -42,13 +42,14 @@ impl ReplicaScraper {
 
     pub(crate) async fn fetch(&self, address: SocketAddr, path: &str) -> Result<Bytes, UserError> {
         let mut permit = Arc::clone(&self.0).try_acquire_many_owned(LARGEST as u32).map_err(|_| {
-            UserError::new(ErrorCode::RequestTooLarge, "this node fetches the metrics of too many replicas at once")
+            UserError::new(ErrorCode::RequestTooLarge, "too many concurrent replica metrics requests on this node")
         })?;
-        let fetched = tokio::time::timeout(DEADLINE, get(address, path)).await.context("it is too slow").flatten();
+        let fetched =
+            tokio::time::timeout(DEADLINE, get(address, path)).await.context("the request timed out").flatten();
         let body = fetched.map_err(|error| {
             UserError::new(
                 ErrorCode::Unreachable,
-                format!("the replica gives no metrics on port {}: {error:#}", address.port()),
+                format!("cannot fetch metrics from the replica on port {}: {error:#}", address.port()),
             )
         })?;
         drop(permit.split(LARGEST.saturating_sub(body.len())));
@@ -57,7 +58,7 @@ impl ReplicaScraper {
 }
 
 async fn get(address: SocketAddr, path: &str) -> anyhow::Result<Bytes> {
-    ensure!(path.starts_with('/'), "its metrics path does not begin with /");
+    ensure!(path.starts_with('/'), "the metrics path must start with /");
     let request = Request::get(path)
         .header(header::HOST, address.to_string())
         .header(header::ACCEPT, "text/plain;version=0.0.4")
@@ -67,7 +68,7 @@ async fn get(address: SocketAddr, path: &str) -> anyhow::Result<Bytes> {
     // The connection closes when this block drops the sender.
     let answer = async move {
         let response = sender.send_request(request).await?;
-        ensure!(response.status() == StatusCode::OK, "it answers {}", response.status());
+        ensure!(response.status() == StatusCode::OK, "the replica responded with {}", response.status());
         let body = Limited::new(response.into_body(), LARGEST).collect().await.map_err(anyhow::Error::from_boxed)?;
         Ok(body.to_bytes())
     };

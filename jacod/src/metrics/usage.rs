@@ -12,11 +12,11 @@ use super::{Labels, gauges};
 type Figure = (&'static str, &'static str, fn(&Usage) -> f64);
 
 const FIGURES: [Figure; 5] = [
-    ("cpus_used", "Processors in use", |usage| usage.processors),
-    ("memory_bytes", "Memory in use, without caches", |usage| usage.memory_bytes as f64),
-    ("memory_limit_bytes", "Memory that may be used", |usage| usage.memory_limit_bytes as f64),
-    ("received_bytes_per_second", "Bytes from the network", |usage| usage.received_per_second as f64),
-    ("sent_bytes_per_second", "Bytes to the network", |usage| usage.sent_per_second as f64),
+    ("cpus_used", "CPUs in use", |usage| usage.processors),
+    ("memory_bytes", "Memory in use, excluding caches", |usage| usage.memory_bytes as f64),
+    ("memory_limit_bytes", "Memory limit", |usage| usage.memory_limit_bytes as f64),
+    ("received_bytes_per_second", "Network bytes received per second", |usage| usage.received_per_second as f64),
+    ("sent_bytes_per_second", "Network bytes sent per second", |usage| usage.sent_per_second as f64),
 ];
 
 /// One measurement.
@@ -54,11 +54,11 @@ impl Collector for Measured {
             }
         }
         let cpus = [(Vec::new(), HostSampler::capacity().0 as f64 / 1e9)];
-        gauges(&mut encoder, "node_cpus", "Processors of this node", cpus.into_iter())?;
+        gauges(&mut encoder, "node_cpus", "Number of CPUs on this node", cpus.into_iter())?;
         gauges(
             &mut encoder,
             "container_restarts",
-            "Restarts since the container was made",
+            "Restarts since the container was created",
             self.restarts.iter().cloned(),
         )
     }

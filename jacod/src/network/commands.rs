@@ -25,7 +25,7 @@ pub(crate) fn clean(config: &Config) -> anyhow::Result<()> {
     // A daemon that manages this host's network holds this port.
     let port = config.dns_port;
     let _lock = DnsSockets::bind(port)
-        .with_context(|| format!("port {port} cannot be had: stop jacod first, and run this as root"))?;
+        .with_context(|| format!("cannot bind port {port}; stop jacod first, and run this command as root"))?;
     block_on(remove_from_host(config.engine(), config.helper_socket()))
 }
 

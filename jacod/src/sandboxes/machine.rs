@@ -38,7 +38,7 @@ impl OwnMachine {
     /// Returns the template's service, with its command and environment variables.
     fn service(&self, template: &Template) -> Result<ServiceSpec, UserError> {
         let spec = self.specs.open(&template.deployment, template.revision).map_err(unavailable)?;
-        spec.services.get(&template.name).cloned().ok_or_else(|| unavailable("the template is gone"))
+        spec.services.get(&template.name).cloned().ok_or_else(|| unavailable("the template no longer exists"))
     }
 
     async fn start_container(&self, order: &Order) -> Result<Found, UserError> {
@@ -61,13 +61,12 @@ impl OwnMachine {
             template: &template.settings,
             user,
             entrypoint: vec![AGENT_PATH.to_owned(), format!("0.0.0.0:{}", jaco_sandbox_agent::PORT), greeting],
-            files: files
-                .map_err(|error| unavailable(format!("{} cannot be written: {error}", self.directory.display())))?,
+            files: files.map_err(|error| unavailable(format!("cannot write {}: {error}", self.directory.display())))?,
             network: network.name,
             resolver,
         };
         let started = self.runtime.start_sandbox(&container).await?;
-        self.sandbox(&started).ok_or_else(|| unavailable("the engine has lost its labels"))
+        self.sandbox(&started).ok_or_else(|| unavailable("Docker returned the sandbox container without its labels"))
     }
 
     fn sandbox(&self, container: &Container) -> Option<Found> {
@@ -97,11 +96,11 @@ impl Machine for OwnMachine {
             if let Some(runtime) = &template.settings.runtime
                 && !self.runtime.engine().runtimes().await?.contains(runtime)
             {
-                return Err(unavailable(format!("its engine has no runtime {runtime}")));
+                return Err(unavailable(format!("Docker on this node has no runtime {runtime}")));
             }
             let service = self.service(template)?;
             if !service.runs_on(jaco_types::own_architecture()) {
-                return Err(unavailable("the image is for another architecture"));
+                return Err(unavailable("the image is built for a different CPU architecture"));
             }
             self.runtime.pull((&template.deployment, &template.name), &service).await
         })

@@ -53,8 +53,12 @@ pub async fn follow(
     let mut line = Line::default();
     loop {
         let next = events.next().await?;
-        let ended =
-            || UserError::new(ErrorCode::Unreachable, "the connection has ended too early; see `jaco backup status`");
+        let ended = || {
+            UserError::new(
+                ErrorCode::Unreachable,
+                "the connection closed before the operation finished; check `jaco backup status`",
+            )
+        };
         match next.ok_or_else(ended)?.event {
             Some(Event::Progress(progress)) => {
                 if !line.takes(&progress) {

@@ -41,7 +41,7 @@ pub(super) async fn save(
                 names.push(name);
             }
             Some(Piece::Data(data)) => {
-                let blob = open.as_mut().ok_or_else(|| local("the node has sent bytes of no blob"))?;
+                let blob = open.as_mut().ok_or_else(|| local("the node sent data that belongs to no blob"))?;
                 blob.file.write_all(&data).map_err(local)?;
             }
             None => {}
@@ -62,7 +62,7 @@ impl Blob {
     /// prevents path traversal.
     fn finish(self, folder: &Path) -> Result<(), UserError> {
         if self.file.hex() != self.name {
-            return Err(local("what arrived is not what was sent"));
+            return Err(local("the received data does not match its checksum"));
         }
         self.file.inner.commit(&folder.join(self.name), Durability::File).map_err(local)
     }

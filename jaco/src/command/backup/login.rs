@@ -43,7 +43,7 @@ fn variables(text: &str) -> Result<BTreeMap<String, String>, UserError> {
     let lines = text.trim_start_matches('\u{feff}').lines().map(str::trim).zip(1..);
     let variable = |(line, number): (&str, u32)| {
         let (name, value) = line.trim_start_matches("export ").split_once('=').ok_or_else(|| {
-            UserError::new(ErrorCode::Usage, format!("line {number} of --login-file is not NAME=VALUE"))
+            UserError::new(ErrorCode::Usage, format!("line {number} of --login-file must have the form NAME=VALUE"))
         })?;
         let value = value.trim();
         let unquoted = ['"', '\''].into_iter().find_map(|quote| value.strip_prefix(quote)?.strip_suffix(quote));

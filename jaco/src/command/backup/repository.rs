@@ -45,7 +45,7 @@ pub(super) async fn init(arguments: &Init, invocation: &Invocation<'_>) -> Resul
     };
     let events = invocation.connect().await?.init_repository(request, invocation.deadline(NORMAL)).await?;
     report(events, "init", invocation).await?;
-    invocation.note("`jaco backup status` shows the schedule, and `jaco backup now` makes a backup.");
+    invocation.note("Run `jaco backup status` to see the schedule, or `jaco backup now` to create a backup.");
     Ok(())
 }
 
@@ -56,9 +56,7 @@ pub(super) async fn now(deployments: &[String], invocation: &Invocation<'_>) -> 
 pub(super) async fn verify(recovery_key_file: Option<&Path>, invocation: &Invocation<'_>) -> Result<(), Failure> {
     let recovery_key = recovery_key_file.map(read_whole).transpose()?;
     if recovery_key.as_ref().is_some_and(String::is_empty) {
-        return Err(
-            jaco_types::UserError::new(jaco_types::ErrorCode::Usage, "the file of the recovery key is empty").into()
-        );
+        return Err(jaco_types::UserError::new(jaco_types::ErrorCode::Usage, "the recovery key file is empty").into());
     }
     run(Task::Drill(Drill { recovery_key: recovery_key.unwrap_or_default() }), "verify", invocation).await
 }

@@ -43,9 +43,14 @@ pub(super) async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> R
     crate::linux::require("backup schedule")?;
     invocation.refuse_remote_flags()?;
     if (arguments.off || arguments.sets.dir.is_some()) && !rustix::process::geteuid().is_root() {
-        return Err(UserError::new(ErrorCode::PermissionDenied, "a schedule needs root; run it with sudo").into());
+        return Err(UserError::new(
+            ErrorCode::PermissionDenied,
+            "changing the backup schedule requires root; run the command with sudo",
+        )
+        .into());
     }
-    let failed = |error: io::Error| UserError::new(ErrorCode::Usage, format!("the timer cannot be changed: {error}"));
+    let failed =
+        |error: io::Error| UserError::new(ErrorCode::Usage, format!("cannot update the systemd timer: {error}"));
     if let Some(directory) = &arguments.sets.dir {
         let directory = std::path::absolute(directory).map_err(failed)?;
         let program = std::env::current_exe().map_err(failed)?;
@@ -57,11 +62,13 @@ pub(super) async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> R
         let before = installed();
         install(units).await.map_err(failed)?;
         if let Some(Schedule { at, directory, flags, .. }) = before {
-            invocation
-                .warn(&format!("this replaces every setting of the schedule: --dir {directory} {flags} --at {at}"));
+            invocation.warn(&format!(
+                "this replaces all settings of the previous schedule: --dir {directory} {flags} --at {at}"
+            ));
         }
         if !arguments.sets.no_volumes && arguments.sets.freeze.limit().is_none() {
-            invocation.warn("a service stops while its volume is copied, unless it has `pre_backup`; see --freeze");
+            invocation
+                .warn("each service is stopped while its volume is copied, unless it has `pre_backup`; see --freeze");
         }
     } else if arguments.off && Path::new(UNITS).join(TIMER).exists() {
         remove().await.map_err(failed)?;
@@ -81,7 +88,8 @@ pub(super) fn check_directory(directory: &Path) -> Result<(), UserError> {
         return Ok(());
     }
     let text = format!(
-        "{} is gone, so no backup was made. Mount its disk; or, to begin anew there, run `jaco backup schedule --dir` again",
+        "{} does not exist, so no backup was created; mount its disk, or run `jaco backup schedule --dir` again to \
+         start over in that directory",
         expected.display()
     );
     Err(UserError::new(ErrorCode::CopyFailed, text).with("path", directory.display()))
@@ -97,7 +105,7 @@ fn units(program: &Path, directory: &Path, arguments: &Arguments) -> Result<[(&'
     let [program, directory] = [program, directory].map(|path| path.to_string_lossy());
     let is_special = |character: char| character.is_control() || "\"\\%$\u{fffd}".contains(character);
     if let Some(text) = [&*program, &*directory, at].into_iter().find(|text| text.contains(is_special)) {
-        return Err(invalid(format!("{text:?} has a character that systemd would read in its own way")));
+        return Err(invalid(format!("{text:?} contains a character that has a special meaning to systemd")));
     }
     let head = "# Written by `jaco backup schedule`.\n[Unit]\nDescription=JACO backup";
     let volumes = match freeze.limit() {
@@ -123,10 +131,10 @@ fn units(program: &Path, directory: &Path, arguments: &Arguments) -> Result<[(&'
 async fn check_time(at: &str) -> Result<(), UserError> {
     let mut command = Command::new("systemd-analyze");
     match programs::output(command.args(["calendar", "--", at]), Duration::from_secs(10)).await {
-        Ok(text) if text.contains("never") => Err(invalid(format!("--at {at} never comes"))),
+        Ok(text) if text.contains("never") => Err(invalid(format!("--at {at} would never trigger"))),
         Ok(_) => Ok(()),
         Err(error) => Err(invalid(format!(
-            "systemd cannot read --at {at} ({error}); write it like 03:30, hourly or \"Sun 04:00\""
+            "systemd cannot parse --at {at} ({error}); use a value such as 03:30, hourly or \"Sun 04:00\""
         ))),
     }
 }
@@ -173,8 +181,8 @@ fn installed() -> Option<Schedule> {
 
 async fn describe() -> Sentence {
     let Some(Schedule { at, directory, flags, .. }) = installed() else {
-        let text = "This node makes no backups by itself. To begin:\n  jaco backup schedule --dir /var/backups/jaco\n\
-                    `jaco backup status` shows those of the cluster, which go to a repository.";
+        let text = "This node has no backup schedule. To create one:\n  jaco backup schedule --dir \
+                    /var/backups/jaco\nFor cluster backups to a repository, see `jaco backup status`.";
         return Sentence::new(text.to_owned(), "", &NoBackupSchedule::default());
     };
     let newest = jaco_backup_sets::set::newest(Path::new(&directory))
@@ -187,9 +195,9 @@ async fn describe() -> Sentence {
         next.as_deref().unwrap_or("- (a backup is running, or the timer is stopped)"),
         newest.as_deref().unwrap_or("-"),
         if has_failed {
-            "The last backup FAILED: journalctl -u jaco-backup"
+            "The last backup FAILED; see journalctl -u jaco-backup"
         } else {
-            "To make one now: systemctl start jaco-backup"
+            "To back up now: systemctl start jaco-backup"
         },
     );
     let facts = BackupSchedule { at, scheduled: true, directory, next, newest, failed: has_failed };

@@ -87,13 +87,14 @@ pub(super) async fn run(settings: &Settings, invocation: &Invocation<'_>) -> Res
     };
     publish(&partial, &set, directory).map_err(at_path(&set)).map_err(local)?;
     let removed = remove_old(directory, &set, &index, settings.keep.into()).map_err(local)?;
-    index.left_out.iter().for_each(|data| invocation.warn(&format!("the backup leaves out {data}")));
+    index.left_out.iter().for_each(|data| invocation.warn(&format!("the backup omits {data}")));
     if !index.missing.is_empty() {
-        let text = format!("{} was written, but lacks {}", set.display(), index.missing.join("; "));
+        let text =
+            format!("wrote {}, but the backup is incomplete; missing {}", set.display(), index.missing.join("; "));
         return Err(UserError::new(ErrorCode::CopyFailed, text).with("path", set.display()).into());
     }
     let volumes = index.volumes.len();
-    let text = format!("Wrote {}\nVolumes in it: {volumes}. Old backups removed: {removed}.", set.display());
+    let text = format!("Wrote {}\nVolumes saved: {volumes}. Old backups removed: {removed}.", set.display());
     let facts = BackupSet { path: set.display().to_string(), volumes, removed };
     invocation.printer().show(&Sentence::new(text, &facts.path, &facts))
 }
@@ -118,7 +119,7 @@ pub(super) fn check_owners(path: &Path) -> Result<(), UserError> {
         let others_may_replace = all_may_write && found.mode() & STICKY == 0;
         if !is_ours || others_may_fill || others_may_replace {
             let text = format!(
-                "another user owns {} or may write to it; choose a place that only root can change",
+                "{} is owned or writable by another user; choose a location that only root can modify",
                 part.display()
             );
             return Err(UserError::new(ErrorCode::PermissionDenied, text));
@@ -136,7 +137,7 @@ pub(super) fn mark(directory: &Path) -> Result<File, UserError> {
 fn lock(directory: &Path) -> Result<File, UserError> {
     let lock = mark(directory)?;
     let busy = |error| {
-        UserError::new(ErrorCode::Conflict, format!("another backup writes to {}: {error}", directory.display()))
+        UserError::new(ErrorCode::Conflict, format!("another backup is writing to {}: {error}", directory.display()))
     };
     lock.try_lock().map_err(busy)?;
     Ok(lock)
@@ -152,9 +153,9 @@ async fn fill(
     let mut index = Index { cluster_id: state.cluster_id, has_volumes: !settings.no_volumes, ..Index::default() };
     for (digest, image) in images {
         let saved = Deadline::after(IMAGE_LIMIT).limit(super::images::save(client, &digest, set, &index.images)).await;
-        match saved.unwrap_or_else(|| Err(local("it takes too long"))) {
+        match saved.unwrap_or_else(|| Err(local("timed out"))) {
             Ok(blobs) => index.images.push(SavedImage { image, digest, blobs }),
-            Err(error) => index.missing.push(format!("the image {image}: {}", error.message)),
+            Err(error) => index.missing.push(format!("image {image}: {}", error.message)),
         }
     }
     if index.has_volumes {
@@ -173,25 +174,25 @@ async fn add_volumes(
     invocation: &Invocation<'_>,
 ) -> Result<(), UserError> {
     let listed = client.volume_list(ListRequest {}, invocation.deadline(NORMAL)).await?;
-    index.missing.extend(listed.unanswered.iter().map(|(node, reason)| format!("the volumes of {node}: {reason}")));
+    index.missing.extend(listed.unanswered.iter().map(|(node, reason)| format!("the volumes on {node}: {reason}")));
     index.left_out.clone_from(&listed.unlisted);
     // A set that lacks a volume must not displace the last set that contains it.
     let gone = listed
         .missing
         .iter()
         .filter(|volume| !volume.services.is_empty() && !listed.unanswered.contains_key(&volume.host));
-    index
-        .missing
-        .extend(gone.map(|volume| format!("{} of {}: it is missing; see `jaco status`", name(volume), volume.host)));
+    index.missing.extend(
+        gone.map(|volume| format!("{} on {}: the volume does not exist; see `jaco status`", name(volume), volume.host)),
+    );
     let deadline = Deadline::after(VOLUMES_LIMIT);
     let mut failed_by_reason: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for group in groups(&listed.volumes, freeze_limit.is_some()) {
         let share = Deadline::after(deadline.left().unwrap_or_default() / 2);
         let saved = share.limit(save(client, &group, set, freeze_limit, invocation)).await;
-        match saved.unwrap_or_else(|| Err(local("it takes too long"))) {
+        match saved.unwrap_or_else(|| Err(local("timed out"))) {
             Ok(saved) => index.volumes.extend(saved),
             Err(error) => {
-                let names = group.iter().map(|volume| format!("{} of {}", name(volume), volume.host));
+                let names = group.iter().map(|volume| format!("{} on {}", name(volume), volume.host));
                 // A freeze error includes a long hint that is the same for every group, so report it once.
                 if freeze_limit.is_some() {
                     failed_by_reason.entry(error.message).or_default().extend(names);

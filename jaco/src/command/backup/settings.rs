@@ -71,14 +71,16 @@ fn cron_of_interval(text: &str) -> Result<String, String> {
         (0, 60) => Ok("0 * * * *".to_owned()),
         (0, minutes @ (120 | 180 | 240 | 360 | 480 | 720)) => Ok(format!("0 */{} * * *", minutes / 60)),
         (0, 1440) => Ok("30 3 * * *".to_owned()),
-        _ => Err("it is one of 15m, 20m, 30m, 1h, 2h, 3h, 4h, 6h, 8h, 12h and 1d; --cron takes other times".to_owned()),
+        _ => Err("the interval must be 15m, 20m, 30m, 1h, 2h, 3h, 4h, 6h, 8h, 12h or 1d; use --cron for other \
+                  schedules"
+            .to_owned()),
     }
 }
 
 fn cron_of_time(text: &str) -> Result<String, String> {
     match text.split_once(':').map(|(hour, minute)| (hour.parse::<u8>(), minute.parse::<u8>())) {
         Some((Ok(hour @ 0..24), Ok(minute @ 0..60))) => Ok(format!("{minute} {hour} * * *")),
-        _ => Err("write a time of the day, such as 03:30".to_owned()),
+        _ => Err("expected a time of day, such as 03:30".to_owned()),
     }
 }
 
@@ -90,7 +92,7 @@ pub(super) async fn set(arguments: &Arguments, invocation: &Invocation<'_>) -> R
     if times.into_iter().chain(arguments.verify.as_deref()).chain(arguments.deployment.as_deref()).any(str::is_empty) {
         return Err(jaco_types::UserError::new(
             jaco_types::ErrorCode::Usage,
-            "a schedule or the deployment's name is empty",
+            "schedules and the deployment name must not be empty",
         )
         .into());
     }
@@ -129,9 +131,9 @@ pub(super) async fn pause(invocation: &Invocation<'_>) -> Result<(), Failure> {
 pub(super) async fn resume(is_confirmed: bool, invocation: &Invocation<'_>) -> Result<(), Failure> {
     let status = invocation.connect().await?.backup_status(BackupStatusRequest {}, invocation.deadline(NORMAL)).await?;
     if status.is_paused && !is_confirmed {
-        invocation.note("This cluster will add its backups to the repository, and delete old ones.");
-        invocation.note("If it is a trial beside the living cluster, leave them paused.");
-        confirm("Resume the backups?").await?;
+        invocation.note("This cluster will write its backups to the repository and delete old ones.");
+        invocation.note("If this is a test copy of a cluster that is still running, leave backups paused.");
+        confirm("Resume backups?").await?;
     }
     change(ChangeBackupsRequest { is_paused: Some(false), ..Default::default() }, invocation).await
 }

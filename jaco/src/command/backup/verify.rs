@@ -73,13 +73,13 @@ impl Printable for Content {
         ));
         lines.extend(self.images.iter().map(|image| format!("Image:        {image}")));
         for VolumeContent { volume, node, file, files, bytes: size } in &self.volumes {
-            lines.push(format!("Volume:       {volume} of {node}: {}, files {files}", size_text(*size)));
+            lines.push(format!("Volume:       {volume} on {node}: {}, files: {files}", size_text(*size)));
             lines.push(format!("              {file}"));
         }
         lines.extend(self.volumes.is_empty().then(|| "Volumes:      none".to_owned()));
         lines.push(match self.recovery_key_checked {
             true => "The backup can be restored with this recovery key.".to_owned(),
-            false => "The backup is intact. Pass --recovery-key-file to try your key on it too.".to_owned(),
+            false => "The backup is intact. Pass --recovery-key-file to also check your recovery key.".to_owned(),
         });
         lines.iter().map(|line| one_line(line) + "\n").collect()
     }
@@ -102,12 +102,12 @@ pub(super) async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> R
     words.extend(arguments.recovery_key_file.iter().flat_map(|file| ["--recovery-key-file".into(), file.into()]));
     let mut content: Content = restore::ask(words).await?;
     let Index { volumes, images, missing, left_out, .. } = index.unwrap_or_default();
-    left_out.iter().for_each(|data| invocation.warn(&format!("the backup leaves out {data}")));
+    left_out.iter().for_each(|data| invocation.warn(&format!("the backup omits {data}")));
     for SavedImage { image, blobs, .. } in images {
         let folder = path.join(IMAGES);
         let is_intact = move |name: &String| set::digest(&folder.join(name)).is_ok_and(|digest| digest == *name);
         if !crate::blocking::in_thread(move || blobs.iter().all(is_intact)).await? {
-            return Err(damaged(&format!("a file of the image {image} is missing or damaged")).into());
+            return Err(damaged(&format!("a file of image {image} is missing or corrupt")).into());
         }
         content.images.push(image);
     }
@@ -115,10 +115,12 @@ pub(super) async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> R
         invocation.note(&one_line(&format!("Reading {}", saved.file)));
         let (folder, file) = (path.clone(), saved.file.clone());
         let read = crate::blocking::in_thread(move || read_volume(&folder, saved)).await?;
-        content.volumes.push(read.map_err(|error| damaged(&format!("{file} is damaged: {error}")))?);
+        content.volumes.push(read.map_err(|error| damaged(&format!("{file} is corrupt: {error}")))?);
     }
     if !missing.is_empty() {
-        return Err(damaged(&format!("{} is intact, but lacks {}", path.display(), missing.join("; "))).into());
+        return Err(
+            damaged(&format!("{} is intact but incomplete; missing {}", path.display(), missing.join("; "))).into()
+        );
     }
     invocation.printer().show(&Content { path, ..content })
 }
@@ -131,7 +133,7 @@ fn damaged(text: &str) -> UserError {
 fn read_volume(set: &Path, saved: SavedVolume) -> io::Result<VolumeContent> {
     let path = set.join(&saved.file);
     if saved.file.contains('/') || set::digest(&path)? != saved.sha256 {
-        return Err(io::Error::other("it has changed since the backup"));
+        return Err(io::Error::other("it was modified after the backup"));
     }
     let mut files = 0;
     let mut bytes = 0;

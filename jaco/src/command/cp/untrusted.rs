@@ -11,7 +11,7 @@ pub(super) fn unpack(archive: &mut dyn Read, folder: &Path, copy: &Path) -> io::
     let mut bounded = archive.take(MOST_BYTES);
     let unpacked = tar::Archive::new(&mut bounded).unpack(folder);
     if bounded.limit() == 0 {
-        return Err(io::Error::other("a copy from a sandbox has at most 4 GiB"));
+        return Err(io::Error::other("a copy from a sandbox is limited to 4 GiB"));
     }
     unpacked?;
     // If the copy is missing, the archive was empty or truncated, and the sandbox reports why.
@@ -33,8 +33,10 @@ fn check_links(copy: &Path) -> io::Result<()> {
             }
         } else if kind.is_symlink() && !path.canonicalize().is_ok_and(|target| target.starts_with(copy)) {
             let name = path.strip_prefix(copy.parent().unwrap_or(copy)).unwrap_or(&path);
-            let advice = "remove it, or pack the folder in the sandbox and copy that archive";
-            return Err(io::Error::other(format!("the link {name:?} leads to nothing in the copy; {advice}")));
+            let advice = "remove it, or archive the directory in the sandbox and copy the archive";
+            return Err(io::Error::other(format!(
+                "symlink {name:?} is broken or points outside the copied files; {advice}"
+            )));
         }
     }
     Ok(())

@@ -22,8 +22,8 @@ pub(super) fn millis(length: Duration) -> u64 {
 }
 
 fn cannot_search() -> Failure {
-    let text =
-        "this node runs a release without stored logs, and cannot search; upgrade it, or ask another with --server";
+    let text = "this node runs a release that does not store logs and cannot search them; upgrade it, or query \
+                another node with --server";
     UserError::new(ErrorCode::VersionIncompatible, text).into()
 }
 
@@ -84,7 +84,7 @@ impl Lines {
         loop {
             let Some(message) = deadline.limit(stream.next()).await else {
                 let length = duration(deadline.length());
-                let text = format!("the logs did not end within {length}; --timeout sets a longer deadline");
+                let text = format!("timed out after {length} while reading the logs; use --timeout to wait longer");
                 return Err(UserError::new(ErrorCode::WaitTimeout, text).into());
             };
             match message? {
@@ -171,7 +171,7 @@ impl Lines {
 impl Resumable for Lines {
     type Message = LogsResponse;
 
-    const NAME: &'static str = "the logs";
+    const NAME: &'static str = "the log stream";
 
     async fn open(&mut self, client: &Client, deadline: Deadline) -> Result<Events<LogsResponse>, UserError> {
         let request = self.resumed(Instant::now());

@@ -21,9 +21,10 @@ const LEAST_LINE_BYTES: usize = 4;
 /// Arguments of `logs purge`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
+\
 Examples:
-  jaco logs purge shop                     asks for the text, and hides it
-  jaco logs purge shop --file leaked.key   each line of the file
+  jaco logs purge shop                     prompt for the text, without echo
+  jaco logs purge shop --file leaked.key   purge each line of the file
   jaco logs purge shop/web --all")]
 pub struct Arguments {
     /// A deployment or one of its services, even if it was deleted.
@@ -58,26 +59,24 @@ pub(super) async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> R
     let nodes = invocation.connect().await?.purge_logs(request, invocation.deadline(DEADLINE)).await?.nodes;
     for node in &nodes {
         for warning in &node.warnings {
-            invocation.warn(&one_line(&format!("{}: {warning}; purge again later", node.hostname)));
+            invocation.warn(&one_line(&format!("{}: {warning}; retry the purge later", node.hostname)));
         }
     }
     let failed = Vec::from_iter(nodes.iter().filter(|node| !node.error.is_empty()));
     if let Some(first) = failed.first() {
         let hosts = Vec::from_iter(failed.iter().map(|node| node.hostname.as_str())).join(", ");
-        let text = format!(
-            "the logs on {hosts} are not purged ({}); those on all other nodes are. Purge again later",
-            first.error
-        );
+        let text =
+            format!("the purge failed on {hosts} ({}) and succeeded on all other nodes; retry it later", first.error);
         return Err(UserError::new(ErrorCode::Unreachable, one_line(&text)).with("hostname", &first.hostname).into());
     }
     let lines = (!arguments.all).then(|| nodes.iter().map(|node| node.lines).sum());
     let text = match lines {
-        None => format!("Deleted the stored lines of {name}."),
-        Some(0) => format!("No stored line of {name} has that text."),
-        Some(1) => format!("Purged the text from 1 line of {name}."),
-        Some(lines) => format!("Purged the text from {lines} lines of {name}."),
+        None => format!("Deleted the stored logs of {name}."),
+        Some(0) => format!("No stored log line of {name} contains that text."),
+        Some(1) => format!("Purged the text from 1 log line of {name}."),
+        Some(lines) => format!("Purged the text from {lines} log lines of {name}."),
     };
     invocation.printer().show(&Sentence::new(text, &name, &PurgedLogs { lines }))?;
-    invocation.note("Note: the engine has its own log of a container until that is replaced.");
+    invocation.note("Note: Docker keeps its own copy of a container's log until the container is replaced.");
     Ok(())
 }

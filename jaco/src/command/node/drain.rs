@@ -30,7 +30,7 @@ fn left_copies<'a>(used: &[&'a Volume], after: &ListVolumesResponse) -> impl Ite
 fn going_without(copy: &Volume) -> String {
     let (name, host) = (crate::view::volume::name(copy), &copy.host);
     format!(
-        "{} goes on without {name} of {host}. To go back to that data, run `jaco node uncordon {host}` and \
+        "{} will continue without {name} on {host}; to return to that data, run `jaco node uncordon {host}` and \
          `jaco volume use {name} --node {host}`",
         copy.services.join(", ")
     )
@@ -38,8 +38,8 @@ fn going_without(copy: &Volume) -> String {
 
 fn not_listed(hostname: &str, reason: &str) -> String {
     format!(
-        "the volumes of {hostname} could not be listed: {reason}. Services may go on without their data there; \
-         `jaco volume list` shows the copies that they have left"
+        "cannot list the volumes on {hostname}: {reason}. Services may continue without their data on that node; \
+         run `jaco volume list` to see the copies left behind"
     )
 }
 
@@ -110,18 +110,15 @@ async fn still_runs(
     let way_out = if force {
         ""
     } else if is_down {
-        "; it is down. Start it again, or restore a backup on another node with `jaco backup restore --node` or \
-         `jaco volume restore --node`. --force starts on empty volumes"
+        "; the node is down. Start it again, or restore a backup on another node with `jaco backup restore --node` \
+         or `jaco volume restore --node`. With --force, the replicas start elsewhere with empty volumes"
     } else {
-        ". A reboot is safe: they pause until the node is back, and keep their data. To keep them running, use \
-         `jaco volume move`. --force starts on empty volumes"
+        ". A reboot is safe: these replicas stop until the node is back, and keep their data. To keep them running, \
+         use `jaco volume move`. With --force, they start elsewhere with empty volumes"
     };
-    UserError::new(
-        ErrorCode::DrainNoPlacement,
-        format!("{hostname} gets no new replicas, but still runs {names}{way_out}"),
-    )
-    .with("hostname", hostname)
-    .with("replicas", names)
+    UserError::new(ErrorCode::DrainNoPlacement, format!("{hostname} is cordoned, but still runs {names}{way_out}"))
+        .with("hostname", hostname)
+        .with("replicas", names)
 }
 
 #[cfg(test)]

@@ -32,7 +32,7 @@ const LONGEST_VALIDITY: Duration = Duration::from_secs(7 * 24 * 3600);
 pub(super) fn parse_validity(text: &str) -> Result<Duration, String> {
     let validity = parse_duration(text)?;
     if validity < Duration::from_secs(1) || validity > LONGEST_VALIDITY {
-        return Err("a join token is good for 1s to 7d".to_owned());
+        return Err("the join token lifetime must be between 1s and 7d".to_owned());
     }
     Ok(validity)
 }
@@ -43,7 +43,9 @@ fn parse_peer(text: &str) -> Result<String, String> {
         text.rsplit_once(':').filter(|(host, _)| !host.is_empty() && (!host.contains(':') || host.ends_with(']')));
     match port.map(|(_, port)| port.parse::<u16>()) {
         Some(Ok(port)) if port > 0 => Ok(text.to_owned()),
-        Some(Ok(_) | Err(_)) | None => Err("it is host:port of a member's API, port 7000 by default".to_owned()),
+        Some(Ok(_) | Err(_)) | None => {
+            Err("expected the API address of a cluster node as host:port (the default port is 7000)".to_owned())
+        }
     }
 }
 
@@ -81,8 +83,8 @@ pub(super) async fn run(arguments: &JoinArguments, invocation: &Invocation<'_>) 
     let mesh_problem = if has_mesh { crate::wait::mesh::problem(&others, invocation).await } else { None };
     if let Some(problem) = &mesh_problem {
         invocation.warn(&format!(
-            "this node has joined, but its containers do not reach those of other nodes: {problem}. \
-             `jaco doctor` checks it again"
+            "this node joined the cluster, but its containers cannot reach containers on other nodes: {problem}; \
+             run `jaco doctor` to check again"
         ));
     }
     let view = Joined {

@@ -18,7 +18,7 @@ pub(super) async fn run(hostname: &str, changes: &[String], invocation: &Invocat
             (None, None) => {
                 return Err(UserError::new(
                     ErrorCode::Usage,
-                    format!("write {change}=VALUE to set the label, or {change}- to remove it"),
+                    format!("use {change}=VALUE to set the label, or {change}- to remove it"),
                 )
                 .into());
             }

@@ -34,8 +34,8 @@ pub(super) async fn run(
         warn_of_lost_data(&listed, &hostname, invocation);
     }
     invocation.note(&format!(
-        "{hostname} had a copy of the cluster's keys. If its disk may be in other hands, replace the certificate \
-         authority: jaco cluster rotate-ca"
+        "{hostname} held a copy of the cluster's keys. If its disk may be compromised, replace the cluster CA: jaco \
+         cluster rotate-ca"
     ));
     Ok(())
 }
@@ -48,7 +48,7 @@ fn warn_of_lost_data(listed: &ListVolumesResponse, hostname: &str, invocation: &
     for (copies, commands) in ways_out {
         for copy in copies.iter().filter(|copy| copy.host == hostname && !copy.services.is_empty()) {
             let name = crate::view::volume::name(copy);
-            invocation.warn(&format!("{name} was on {hostname}; its replica waits for {commands}"));
+            invocation.warn(&format!("{name} was on {hostname}; its replica will not start until you run {commands}"));
         }
     }
 }

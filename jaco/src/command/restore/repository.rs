@@ -84,7 +84,7 @@ pub(super) async fn run(all: &super::Arguments, invocation: &Invocation<'_>) -> 
         confirm("Restore?").await?;
     }
 
-    let of_systemd = |error| UserError::internal("systemctl has failed", error);
+    let of_systemd = |error| UserError::internal("systemctl failed", error);
     if has_unit {
         refuse_member(invocation).await?;
         systemctl(&["stop", SOCKET, UNIT]).await.map_err(of_systemd)?;
@@ -115,7 +115,7 @@ pub(super) async fn run(all: &super::Arguments, invocation: &Invocation<'_>) -> 
         };
         let with_way_on = |error: UserError| UserError {
             message: format!(
-                "the store is restored, but {}. `{}` goes on from here",
+                "the cluster state was restored, but a later step failed: {}; run `{}` to continue",
                 error.message, result.fetch_command
             ),
             ..error
@@ -157,8 +157,8 @@ async fn refuse_member(invocation: &Invocation<'_>) -> Result<(), UserError> {
         return Ok(());
     }
     let text = format!(
-        "this machine belongs to the cluster {}; restore a lost cluster on a fresh host, or the volumes of this one with \
-         `jaco backup restore`",
+        "this host belongs to cluster {}; restore a lost cluster on a fresh host, or restore this cluster's volumes \
+         with `jaco backup restore`",
         status.cluster_name
     );
     Err(UserError::new(ErrorCode::RestoreNotEmpty, text))
@@ -177,6 +177,11 @@ async fn until_ready(invocation: &Invocation<'_>) -> Result<Client, UserError> {
             }
         }
     };
-    let late = |_| UserError::new(ErrorCode::WaitTimeout, "the node has not become ready; `jaco node status` says why");
+    let late = |_| {
+        UserError::new(
+            ErrorCode::WaitTimeout,
+            "timed out waiting for the node to become ready; run `jaco node status` for details",
+        )
+    };
     tokio::time::timeout(START_LIMIT, ready).await.map_err(late)?
 }

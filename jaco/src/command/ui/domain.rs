@@ -18,7 +18,7 @@ pub(super) async fn link(client: &Client, invocation: &Invocation<'_>) -> Result
     if !answer.certificate_problem.is_empty() {
         invocation.warn(&format!("{domain} has no certificate yet: {}", one_line(&answer.certificate_problem)));
     }
-    invocation.note("This link logs one browser in, within a minute. The code after # can be typed.");
+    invocation.note("This link logs in one browser and expires in a minute. You can also type the code after the #.");
     let url = format!("https://{domain}/login#{}", code.reveal());
     invocation.printer().show(&Sentence::new(url.clone(), &url, &DashboardLink { url: url.clone() }))
 }
@@ -26,9 +26,9 @@ pub(super) async fn link(client: &Client, invocation: &Invocation<'_>) -> Result
 pub(super) async fn log_out(client: &Client, invocation: &Invocation<'_>) -> Result<(), Failure> {
     let ended = client.end_logins(EndLoginsRequest {}, invocation.deadline(NORMAL)).await?.ended;
     let text = match ended {
-        0 => "No browser was logged in as you.".to_owned(),
-        1 => "Logged 1 browser out.".to_owned(),
-        _ => format!("Logged {ended} browsers out."),
+        0 => "No browser is logged in with your identity.".to_owned(),
+        1 => "Logged out 1 browser.".to_owned(),
+        _ => format!("Logged out {ended} browsers."),
     };
     invocation.printer().show(&Sentence::new(text, ended, &EndedLogins { ended }))
 }

@@ -64,10 +64,10 @@ impl Gate {
         // Ignore the port, which may differ behind `ssh -L`.
         let host = text(header::HOST).unwrap_or_default();
         if host.split(':').next() != Some(&self.host) {
-            return Decision::Refuse(StatusCode::MISDIRECTED_REQUEST, "Use the link that `jaco ui` has printed.");
+            return Decision::Refuse(StatusCode::MISDIRECTED_REQUEST, "Use the link that `jaco ui` printed.");
         }
         if !jaco_client::is_from_own_page(request, "http://") {
-            return Decision::Refuse(StatusCode::FORBIDDEN, "This request comes from no page of the dashboard.");
+            return Decision::Refuse(StatusCode::FORBIDDEN, "This request did not originate from the dashboard.");
         }
         let is_link = request.uri.path() == "/login";
         if is_link && request.uri.query().map(hash) == Some(hash(&self.code)) {
@@ -79,8 +79,8 @@ impl Gate {
         let cookies =
             text(header::COOKIE).unwrap_or_default().split(';').filter_map(|cookie| cookie.trim().split_once('='));
         if !cookies.filter(|(name, _)| *name == COOKIE).any(|(_, login)| self.logins.contains(&hash(login))) {
-            let advice =
-                "This browser is not logged in. A link works once: use the last one that `jaco ui` has printed.";
+            let advice = "This browser is not logged in. Each link works only once, so use the latest one that \
+                          `jaco ui` printed.";
             return Decision::Refuse(StatusCode::UNAUTHORIZED, advice);
         }
         if is_link { Decision::GoHome } else { Decision::Pass }

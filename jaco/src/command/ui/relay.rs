@@ -52,12 +52,12 @@ impl Relay {
 
     async fn serve_connection(&self, stream: TcpStream) {
         drop(stream.set_nodelay(true));
-        let service = service_fn(|request| async { Ok::<_, Infallible>(self.answer(request).await) });
+        let service = service_fn(|request| async { Ok::<_, Infallible>(self.handle(request).await) });
         // A browser that leaves a page aborts its stream, which is not an error.
         drop(http1::Builder::new().timer(TokioTimer::new()).serve_connection(TokioIo::new(stream), service).await);
     }
 
-    async fn answer(&self, request: Request<Incoming>) -> Response<Body> {
+    async fn handle(&self, request: Request<Incoming>) -> Response<Body> {
         let (mut head, body) = request.into_parts();
         let mut decision = Decision::Pass;
         self.gate.send_if_modified(|gate| {

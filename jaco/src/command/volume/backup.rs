@@ -57,7 +57,7 @@ impl Freeze {
 pub fn parse_limit(text: &str) -> Result<Duration, String> {
     let limit = parse_duration(text)?;
     if !(Duration::from_millis(1)..=LONGEST_FREEZE).contains(&limit) {
-        return Err(format!("it must be from 1ms to {}s", LONGEST_FREEZE.as_secs()));
+        return Err(format!("the limit must be between 1ms and {}s", LONGEST_FREEZE.as_secs()));
     }
     // The daemon has millisecond precision.
     Ok(Duration::new(limit.as_secs(), limit.subsec_millis() * 1_000_000))
@@ -71,7 +71,7 @@ pub(super) async fn run(
 ) -> Result<(), Failure> {
     let is_piped = file == Path::new("-");
     if is_piped && io::stdout().is_terminal() {
-        return Err(UserError::new(ErrorCode::Usage, "an archive is not written to a terminal; name a file").into());
+        return Err(UserError::new(ErrorCode::Usage, "cannot write an archive to a terminal; specify a file").into());
     }
     let partial = (!is_piped).then(|| begin_file(file)).transpose()?;
     let volume = find_for(volume, listed, VolumeCommand::Backup, invocation)?;
@@ -85,7 +85,7 @@ pub(super) async fn run(
     receive_files(transfer, vec![(partial, file)]).await?;
     let name = name(volume);
     let host = &volume.host;
-    done(format!("Wrote {name} of {host} to {}.", file.display()), &name, host, invocation)
+    done(format!("Wrote {name} from {host} to {}.", file.display()), &name, host, invocation)
 }
 
 /// Backs up a listed volume, as `volume backup` does.

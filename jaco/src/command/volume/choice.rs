@@ -50,11 +50,11 @@ impl Choice {
     fn not_found(&self) -> UserError {
         let place = self.node.as_ref().map(|node| format!(" on {node}")).unwrap_or_default();
         let advice = if self.volume.starts_with('/') {
-            "a path of a node is taken only by `use` and `start-empty`, once a service has written to it"
+            "only `use` and `start-empty` accept a host path, and only after a service has written to it"
         } else {
-            "`jaco volume list` shows those there are"
+            "run `jaco volume list` to list volumes"
         };
-        let text = format!("there is no volume {}{place}; {advice}", self.volume);
+        let text = format!("volume {} not found{place}; {advice}", self.volume);
         UserError::new(ErrorCode::VolumeNotFound, text)
     }
 
@@ -73,7 +73,7 @@ impl Choice {
         let only = self.only(&found)?;
         if only.is_older && self.node.is_none() {
             let text =
-                format!("only an older copy of {} is there; pass `--node {}` if that is meant", self.volume, only.host);
+                format!("only an outdated copy of {} exists; pass `--node {}` to select it", self.volume, only.host);
             return Err(UserError::new(ErrorCode::Usage, text));
         }
         Ok(only)
@@ -83,7 +83,7 @@ impl Choice {
     pub(super) fn find_superseded<'a>(&self, all: &'a ListVolumesResponse) -> Result<&'a Volume, UserError> {
         let is_named = |host: &&String| self.node.as_ref().is_some_and(|node| node.eq_ignore_ascii_case(host));
         if let Some(host) = all.unanswered.keys().find(is_named) {
-            let text = format!("{host} does not answer; open its copy when that node is back");
+            let text = format!("{host} is not responding; open its copy when the node is back");
             return Err(UserError::new(ErrorCode::Unreachable, text));
         }
         let found = self.candidates(&all.volumes);
@@ -91,7 +91,7 @@ impl Choice {
             Vec::from_iter(found.iter().copied().filter(|volume| volume.is_older || volume.is_scaled_down));
         if superseded.is_empty() && !found.is_empty() {
             let text = format!(
-                "{} has no diverged, older or unused copy on {}; see `jaco volume list`",
+                "{} has no diverged, outdated or unused copy on {}; see `jaco volume list`",
                 self.volume,
                 hosts(&found)
             );
@@ -114,7 +114,7 @@ impl Choice {
             [first, ..] if found.iter().all(|volume| volume.host == first.host) => {
                 let names = Vec::from_iter(found.iter().map(|volume| volume.engine_name.as_str())).join(", ");
                 usage(format!(
-                    "{} has several copies of {}; name one of them instead: {names}",
+                    "{} has several copies of {}; specify one of these names instead: {names}",
                     first.host, self.volume
                 ))
             }
@@ -126,8 +126,8 @@ impl Choice {
     pub(super) fn as_missing(&self, all: &ListVolumesResponse) -> Option<UserError> {
         let copy = self.copies(all.missing.iter()).into_iter().find(|copy| is_on(copy, self.node.as_deref()))?;
         let text = format!(
-            "{} of {} is missing, or its node is down; `jaco volume restore` or `use` replace that copy, and `start-empty` \
-             gives it up",
+            "{} on {} is missing, or its node is down; replace that copy with `jaco volume restore` or `use`, or \
+             abandon it with `start-empty`",
             name(copy),
             copy.host
         );
@@ -145,7 +145,7 @@ impl Choice {
     /// Returns the copy that `volume use` selects. A host path can exist on any node.
     pub(super) fn copy_to_use(&self, all: &ListVolumesResponse) -> Result<Volume, UserError> {
         if let Some(known) = self.copies(all.paths.iter()).pop() {
-            let text = format!("name the node that has the data in {} with --node", self.volume);
+            let text = format!("use --node to specify the node that has the data in {}", self.volume);
             let host = self.node.clone().ok_or_else(|| UserError::new(ErrorCode::Usage, text))?;
             return Ok(Volume { host, ..known.clone() });
         }
@@ -185,7 +185,7 @@ impl Choice {
     /// Returns the volume on the given node, if a service mounts it and no node has created it yet.
     pub(super) fn still_to_make(&self, all: &ListVolumesResponse) -> Result<Option<Volume>, UserError> {
         let Some(volume) = self.copies(all.not_made.iter()).pop() else { return Ok(None) };
-        let text = format!("no node has {} yet; name the one that is to make it with --node", self.volume);
+        let text = format!("{} does not exist on any node yet; use --node to specify where to create it", self.volume);
         let host = self.node.clone().ok_or_else(|| UserError::new(ErrorCode::VolumeNotFound, text))?;
         Ok(Some(Volume { host, ..volume.clone() }))
     }
@@ -216,18 +216,18 @@ impl Choice {
             missing.retain(|volume| is_on(volume, node));
         }
         match (&missing[..], node) {
-            ([], _) => usage(format!("no copy of {} is missing there; see `jaco volume list`", self.volume)),
+            ([], _) => usage(format!("no copy of {} is missing on that node; see `jaco volume list`", self.volume)),
             _ if names_copy_in_use => {
-                usage("another replica has its data on that node; name another with --node".to_owned())
+                usage("another replica has its data on that node; choose a different node with --node".to_owned())
             }
             ([only], Some(node)) => Ok(Some(Successor { missing: only, host: node })),
             (_, None) => usage(format!(
-                "{} of {} is missing; name the node for the new copy with --node",
+                "{} is missing on {}; use --node to specify the node for the new copy",
                 self.volume,
                 hosts(&missing)
             )),
             (_, Some(_)) => usage(format!(
-                "the copies of {} are missing; name the one to replace with --instead-of",
+                "the copies on {} are missing; use --instead-of to specify which one to replace",
                 hosts(&missing)
             )),
         }

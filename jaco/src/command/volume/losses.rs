@@ -10,7 +10,7 @@ pub(super) fn of_removal(volume: &Volume, listed: &ListVolumesResponse) -> Strin
         return format!("this deletes a diverged copy: {note}");
     }
     if volume.replaced_at_ms > 0 {
-        return format!("this deletes {name}, the content on {host} that a restore has replaced");
+        return format!("this deletes {name}, the content on {host} that a restore replaced");
     }
     let is_other_in_use = |other: &&Volume| {
         other.host != *host
@@ -19,26 +19,31 @@ pub(super) fn of_removal(volume: &Volume, listed: &ListVolumesResponse) -> Strin
             && !other.is_scaled_down
     };
     let what = match listed.volumes.iter().find(is_other_in_use) {
-        _ if volume.is_scaled_down => "with all that a replica has written to it before a scale down".to_owned(),
+        _ if volume.is_scaled_down => {
+            "including everything that a replica wrote to it before the service was scaled down".to_owned()
+        }
         _ if !volume.services.is_empty() => {
-            format!("the valid copy; without it {} starts empty", volume.services.join(", "))
+            format!("the valid copy; without it, {} will start with an empty volume", volume.services.join(", "))
         }
         Some(used) if volume.is_older => format!(
-            "an older copy; unless a move left it behind, it may have writes that the copy on {} lacks",
+            "an outdated copy; unless a move left it behind, it may contain writes that the copy on {} lacks",
             used.host
         ),
-        Some(used) => format!("which may have data that the copy on {} lacks", used.host),
+        Some(used) => format!("which may contain data that the copy on {} lacks", used.host),
         None => "and no other copy of it is in use".to_owned(),
     };
-    format!("this deletes {name} on {host}, {what}. `jaco volume backup {name} FILE --node {host}` saves it first")
+    format!(
+        "this deletes {name} on {host}, {what}. To back it up first, run `jaco volume backup {name} FILE --node \
+         {host}`"
+    )
 }
 
 pub(super) fn of_start_empty(volume: &Volume) -> String {
     let name = name(volume);
     let users = if volume.services.is_empty() { "its services".to_owned() } else { volume.services.join(", ") };
     format!(
-        "{users} will start without the data in {name}. To keep it, wait for its node, restore a backup, or choose another \
-         copy with `jaco volume use`"
+        "{users} will start without the data in {name}. To keep the data, wait for its node to return, restore a \
+         backup, or select another copy with `jaco volume use`"
     )
 }
 

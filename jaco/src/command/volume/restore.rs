@@ -49,7 +49,12 @@ pub(super) async fn run(
     let archive = open(file)?;
     if let Some(volume) = arguments.volume.still_to_make(listed)? {
         restore.make(&volume, archive).await?;
-        return done(format!("Made {} on {}.", name(&volume), volume.host), &name(&volume), &volume.host, invocation);
+        return done(
+            format!("Created {} on {}.", name(&volume), volume.host),
+            &name(&volume),
+            &volume.host,
+            invocation,
+        );
     }
     if let Some(volume) = arguments.volume.of_coming_deployment(listed)
         && !exists(client, &volume.deployment, invocation).await?
@@ -57,8 +62,8 @@ pub(super) async fn run(
         restore.make(&volume, archive).await?;
         let Volume { deployment, source, host, .. } = &volume;
         let text = format!(
-            "Made {deployment}/{source} on {host}. There is no deployment {deployment} yet.\nIts first apply starts on this data if \
-             its compose file has a volume `{source}` without `name:`."
+            "Created {deployment}/{source} on {host}. Deployment {deployment} does not exist yet.\nIts first apply \
+             will use this data if its compose file has a volume `{source}` without `name:`."
         );
         return done(text, &name(&volume), host, invocation);
     }
@@ -92,7 +97,7 @@ impl Restore<'_> {
         let file = folder.path().join("replaced.tar.gz");
         back_up(self.client, replaced, &file, self.invocation).await?;
         self.send(volume, open(&file)?).await?;
-        let text = format!("Brought back {} on {}.", name(replaced), volume.host);
+        let text = format!("Restored {} on {}.", name(replaced), volume.host);
         done(text, &name(volume), &volume.host, self.invocation)
     }
 
@@ -111,8 +116,9 @@ impl Restore<'_> {
         let mut text = format!("Restored {name} on {}.", volume.host);
         let is_old_content_kept = last_replaced(&now, volume).ok() != last_replaced(self.listed, volume).ok();
         if is_old_content_kept {
-            text +=
-                &format!("\nFor 7 days this brings back what it has replaced:\n  jaco volume restore {name} --undo");
+            text += &format!(
+                "\nThe previous content is kept for 7 days. To bring it back:\n  jaco volume restore {name} --undo"
+            );
         }
         done(text, &name, &volume.host, self.invocation)
     }
@@ -134,7 +140,7 @@ impl Restore<'_> {
             };
             self.client.volume_choose(request, self.invocation.deadline(NORMAL)).await?;
         }
-        let text = format!("Restored {} on {host}. `jaco status` shows whether its replicas start.", name(missing));
+        let text = format!("Restored {} on {host}. Run `jaco status` to check that its replicas start.", name(missing));
         done(text, &name(missing), host, self.invocation)
     }
 
@@ -165,7 +171,7 @@ async fn make_valid(client: &Client, volume: &Volume, invocation: &Invocation<'_
             let name = name(volume);
             let old = chosen.instead_of;
             invocation.warn(&format!(
-                "it replaces the copy of {old}; `jaco volume use {name} --node {old}` goes back to that"
+                "this replaces the copy on {old}; to switch back, run `jaco volume use {name} --node {old}`"
             ));
             return Ok(());
         }
@@ -183,11 +189,7 @@ fn last_replaced<'a>(listed: &'a ListVolumesResponse, volume: &Volume) -> Result
     let of_volume =
         |old: &&Volume| (&old.deployment, &old.source, &old.host) == (&volume.deployment, &volume.source, &volume.host);
     listed.replaced.iter().filter(of_volume).max_by_key(|old| old.replaced_at_ms).ok_or_else(|| {
-        let text = format!(
-            "{} has no replaced content of {}; `jaco volume list` shows what there is",
-            volume.host,
-            name(volume)
-        );
+        let text = format!("{} has no replaced content for {}; see `jaco volume list`", volume.host, name(volume));
         UserError::new(ErrorCode::VolumeNotFound, text)
     })
 }

@@ -47,14 +47,15 @@ fn kind_by_content(path: &str, text: &[u8]) -> Kind {
 
 fn missing(path: &str) -> UserError {
     let reason = if path == "-" {
-        "standard input is not read: write the text to a file first".to_owned()
+        "reading from standard input is not supported; write the text to a file first".to_owned()
     } else if path.contains("://") {
-        format!("{} is not on this machine: download it first", quote(path))
+        format!("{} is not a local path; download it first", quote(path))
     } else if path.contains(['/', '.']) {
-        format!("there is no file or folder {}", quote(path))
+        format!("no such file or directory: {}", quote(path))
     } else {
         format!(
-            "there is no file or folder {}; files belong here and not names, as a deployment is applied as a whole",
+            "no such file or directory: {}; specify a path rather than a name, because a deployment is applied as a \
+             whole",
             quote(path)
         )
     };

@@ -32,8 +32,8 @@ pub(super) fn name_in_files(
         if let Some(name) =
             lasting.as_ref().unwrap_or(&read).variables.get(PROJECT_VARIABLE).filter(|name| !name.is_empty())
         {
-            let refusal = |error| wrong(&format!("{PROJECT_VARIABLE} cannot name the deployment: {error}"), ".env");
-            notes.push(format!("the deployment is called {name}, after {PROJECT_VARIABLE}"));
+            let refusal = |error| wrong(&format!("{PROJECT_VARIABLE} is not a valid deployment name: {error}"), ".env");
+            notes.push(format!("using the deployment name {name} from {PROJECT_VARIABLE}"));
             return DeploymentName::new(name.as_str()).map(|name| Some(name.to_string())).map_err(refusal);
         }
     }
@@ -45,7 +45,9 @@ pub(super) fn name_in_files(
             .map_or_else(|| folders_name(&read.directory), Ok)?,
         Reading::Earlier => folders_name(&directory)?,
     };
-    notes.push(format!("the deployment is called {name}, after its folder; `name:` in the compose file sets another"));
+    notes.push(format!(
+        "the deployment is named {name} after its directory; set `name:` in the compose file to change it"
+    ));
     Ok(Some(name))
 }
 
@@ -59,7 +61,7 @@ fn typed_name(current: Option<&str>, directory: &str) -> Option<String> {
 fn checked_name(name: &Node) -> Result<String, UserError> {
     let accepted = DeploymentName::new(name.as_str().unwrap_or_default()).map_err(|error| {
         let place = format!("{}:{}:{}", name.at.file, name.at.line, name.at.column);
-        wrong(&format!("{place}: `name` cannot name the deployment: {error}"), &name.at.file)
+        wrong(&format!("{place}: `name` is not a valid deployment name: {error}"), &name.at.file)
     })?;
     Ok(accepted.to_string())
 }
@@ -70,7 +72,7 @@ pub fn folders_name(directory: &str) -> Result<String, UserError> {
     let folder = path.as_deref().and_then(Path::file_name).map(|name| name.to_string_lossy().into_owned());
     let name = normalized(&folder.unwrap_or_default());
     if name.is_empty() {
-        let text = "the deployment has no name, and its folder's gives none: add `name: <name>` to the compose file";
+        let text = "cannot derive a deployment name from the directory name; add `name: <name>` to the compose file";
         return Err(wrong(text, directory));
     }
     Ok(name)

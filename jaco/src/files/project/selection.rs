@@ -37,7 +37,7 @@ pub struct Selection {
     #[arg(long)]
     pub shell_variables: bool,
     /// Parsing mode: compose or earlier.
-    #[arg(long, value_name = "WAY", value_parser = parse_reading)]
+    #[arg(long, value_name = "MODE", value_parser = parse_reading)]
     pub reading: Option<Reading>,
     /// Treat notes and warnings as errors.
     #[arg(long)]
@@ -54,7 +54,7 @@ pub struct Selection {
 }
 
 fn parse_reading(word: &str) -> Result<Reading, &'static str> {
-    Reading::parse(word).ok_or("it is compose or earlier")
+    Reading::parse(word).ok_or("expected compose or earlier")
 }
 
 impl Selection {
@@ -70,7 +70,7 @@ impl Selection {
         let variable = |given: &String| match given.split_once('=') {
             Some((name, value)) => Ok((name.to_owned(), value.to_owned())),
             None => environment(given).map(|value| (given.clone(), value)).ok_or_else(|| {
-                let text = format!("-e {given}: this shell has no value for it; -e {given}=VALUE gives it one");
+                let text = format!("-e {given}: this environment variable is not set; use -e {given}=VALUE");
                 UserError::new(ErrorCode::Usage, text).with("variable", given)
             }),
         };

@@ -73,7 +73,7 @@ fn with_setting(error: StartError, config: &Config) -> anyhow::Error {
     let setting = match &error {
         StartError::Listen(Scheme::Http, _) | StartError::Thread(_) => format!("http_addr {}", config.http_addr),
         StartError::Listen(Scheme::Https, _) => format!("https_addr {}", config.https_addr),
-        StartError::AccessLog(_) => "access_log (jaco.service may write below /var/log/jaco)".to_owned(),
+        StartError::AccessLog(_) => "access_log (jaco.service can write to /var/log/jaco)".to_owned(),
     };
     anyhow::Error::new(error).context(setting)
 }

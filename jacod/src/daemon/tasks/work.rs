@@ -168,7 +168,7 @@ fn spawn_upgrades(base: &Base) {
     // The connection carries no data: the helper queries the daemon for the request.
     spawn_upgrade_loop(&base.supervisor, Arc::clone(&base.store), base.node, move || {
         if let Err(error) = std::os::unix::net::UnixStream::connect(&socket) {
-            tracing::warn!(%error, socket = %socket.display(), "the upgrade helper cannot be started");
+            tracing::warn!(%error, socket = %socket.display(), "cannot start the upgrade helper");
         }
     });
 }
